@@ -58,6 +58,7 @@ const TYPE_FOLDERS: &[&str] = &[
     "common/src/",
     "coordinator/src/",
     "broker/adopt/src/",
+    "broker/bucket/src/",
     "broker/groups/src/",
     "broker/metadata/src/",
     "broker/registry/src/",

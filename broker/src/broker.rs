@@ -16,12 +16,15 @@ mod coordination;
 mod deletions;
 mod ensemble_members;
 mod joining;
+mod kerberos;
 mod listeners;
 mod live;
 mod logins;
 mod logs;
 mod parts;
 pub(crate) mod preflight;
+#[cfg(test)]
+mod tests;
 mod waiting;
 
 use std::collections::BTreeMap;
@@ -31,6 +34,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, LocalBoxFuture};
+use ottla_bucket::bucket::Bucket;
 use ottla_common::coordination::client::Client;
 use ottla_common::problems::Problems;
 use ottla_common::shutdown::Shutdown;
@@ -51,6 +55,8 @@ use crate::replication::directories::DirectoryRecord;
 use crate::replication::housekeeping;
 use crate::replication::resignation::KeptLogs;
 use crate::schemas::http::RegistryPort;
+use crate::tiering;
+pub use coordination::tool_client;
 use parts::{Built, Foundation};
 use waiting::CoordinatorWait;
 
@@ -135,12 +141,17 @@ impl Broker {
     ) -> Result<RunningBroker, Error> {
         let problems = Problems::default();
         logs::refuse_foreign(&config)?;
+        let store = tiering::open_store(&config.bucket).map_err(Error::Config)?;
 
         // Bind.
         let mut listeners = listeners::bind(&config).await?;
         let addresses: BTreeMap<String, SocketAddr> =
             listeners.iter().map(|bound| (bound.name.clone(), bound.address)).collect();
         let mut registry = RegistryPort::bind(&config).await?;
+
+        if let Some(problem) = kerberos::problems(&config).await.into_iter().next() {
+            return Err(Error::Config(problem));
+        }
 
         // Meet the cluster.
         let client = coordination::client(&config)?;
@@ -164,14 +175,23 @@ impl Broker {
         // Build the parts.
         let (registered, lease) = RegistrationLease::new(&client);
         let broker_epoch = lease.broker_epoch();
+        let bucket = store.map(|store| Bucket::new(store, &cluster.cluster_id.to_string()));
         let foundation =
-            Foundation { config: &config, client: &client, logs, dialler, lease, problems };
+            Foundation { config: &config, client: &client, logs, dialler, lease, problems, bucket };
         let Built { parts, limits, seen } = parts::build(foundation, &background).await?;
         logins::start(&parts, &background).await?;
 
         // Join.
-        let directories =
-            joining::give_up_lost(&parts, &kept, &broker_epoch, &coordinator, &background).await?;
+        let endpoints = joining::advertised(&config, &addresses);
+        let directories = joining::give_up_lost(
+            &parts,
+            &kept,
+            endpoints,
+            &broker_epoch,
+            &coordinator,
+            &background,
+        )
+        .await?;
         let pages = BrokerPages {
             parts: parts.clone(),
             broker_epoch: broker_epoch.clone(),
@@ -188,6 +208,7 @@ impl Broker {
         background.spawn(contact::watch(client.clone(), background.clone()));
         joining::take_up_duties(&parts, &client, &seen, &broker_epoch, &background);
         housekeeping::start(&parts.replicas, &config.logs, &client, &background);
+        parts.tiering.start(&background);
         joining::until_ready(&config, &coordinator, &parts.image, &broker_epoch).await?;
 
         // Serve.
@@ -233,6 +254,7 @@ impl RunningBroker {
     }
 
     async fn stop_parts(self) {
+        self.parts.tiering.back_up_now().await;
         if self.parts.config.replication.controlled_shutdown_enable {
             self.is_leaving.store(true, Ordering::Release);
             self.parts.admin.controlled_shutdown(CONTROLLED_SHUTDOWN_TIMEOUT).await;

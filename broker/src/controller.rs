@@ -35,6 +35,7 @@ mod recoveries;
 pub(crate) mod repair;
 pub(crate) mod restoration;
 mod returning_brokers;
+mod roles;
 mod schemas;
 mod unregistration;
 pub(crate) mod writes;

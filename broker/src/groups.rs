@@ -9,6 +9,7 @@ use ottla_common::shutdown::Shutdown;
 use ottla_groups::consumer::ConsumerGroupSettings;
 use ottla_groups::settings::GroupSettings;
 use ottla_groups::shard::GroupShard;
+use ottla_metadata::config::broker::GroupsConfig;
 use ottla_metadata::dynamic_config::DynamicConfig;
 use ottla_metadata::watcher::ImageHandle;
 use ottla_protocol::compression::Compression;
@@ -36,14 +37,7 @@ pub(crate) fn start(
     background: &Shutdown,
 ) -> Groups {
     let config = &dynamic.started_with().groups;
-    let settings = RuntimeSettings {
-        topic: CONSUMER_OFFSETS,
-        commit_timeout: Duration::from_millis(u64::from(config.offsets_commit_timeout_ms)),
-        load_buffer_size: usize::try_from(config.offsets_load_buffer_size).unwrap_or(usize::MAX),
-        // Configs with an unknown codec do not load.
-        compression: Compression::from_id(config.offsets_topic_compression_codec)
-            .unwrap_or_default(),
-    };
+    let settings = runtime_settings(config);
     let group_settings = Arc::new(GroupSettings::new(config));
     let consumer_settings = Arc::new(ConsumerGroupSettings::new(&config.consumer));
     let dynamic = dynamic.clone();
@@ -54,4 +48,15 @@ pub(crate) fn start(
     });
     background.spawn(groups.clone().run(background.clone()));
     groups
+}
+
+pub(crate) fn runtime_settings(config: &GroupsConfig) -> RuntimeSettings {
+    RuntimeSettings {
+        topic: CONSUMER_OFFSETS,
+        commit_timeout: Duration::from_millis(u64::from(config.offsets_commit_timeout_ms)),
+        load_buffer_size: usize::try_from(config.offsets_load_buffer_size).unwrap_or(usize::MAX),
+        // Configs with an unknown codec do not load.
+        compression: Compression::from_id(config.offsets_topic_compression_codec)
+            .unwrap_or_default(),
+    }
 }

@@ -5,8 +5,8 @@
 //! `ottla-groups`. A module uses only modules below it; `tests/tidy.rs` knows the order. From the
 //! bottom up: `error`, `history`, `metrics`, `network` (bytes and frames only), `security`,
 //! `peers`, `quotas`, `replication`, `sampling`, `internal_topics`, `controller`, `groups`; side
-//! by side `transactions`, `share` and `schemas`; `mirror`, `telemetry`, `handlers`, `monitoring`;
-//! then `broker`, which starts all parts, and `serve`, the server's command line.
+//! by side `transactions`, `share` and `schemas`; `mirror`, `tiering`, `telemetry`, `handlers`,
+//! `monitoring`; then `broker`, which starts all parts, and `serve`, the server's command line.
 
 pub mod broker;
 pub mod controller;
@@ -29,4 +29,5 @@ pub mod security;
 pub mod serve;
 mod share;
 mod telemetry;
+mod tiering;
 pub mod transactions;

@@ -1,5 +1,5 @@
 //! Mirroring: copies topics of another cluster, the *source*, batch for batch, until they are
-//! promoted or fail over. `docs/mirror.md` describes it for operators.
+//! promoted or fail over. `docs/migrate/mirror.md` describes it for operators.
 //!
 //! Every broker runs each [`link`] of the tree, with a share of its duties:
 //!

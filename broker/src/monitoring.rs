@@ -7,6 +7,7 @@
 //! [`limits`](ottla_metadata::limits); `series_left_out` counts the omitted ones. The `clients`
 //! module adds the metrics that clients push.
 
+mod bucket;
 mod clients;
 mod groups;
 mod mirrors;
@@ -207,6 +208,7 @@ impl Figures {
         let mut gauges = gauges(pages);
         gauges.extend(transactions::gauges(parts));
         gauges.extend(share::gauges(parts));
+        gauges.extend(bucket::gauges(parts));
         gauges.extend(metrics.certificates.expiry_s().map(|expiry_s| {
             let help = "When the first of the listeners' certificates expires, as Unix time";
             ("tls_certificate_expiry_timestamp_seconds", help, expiry_s as f64)
@@ -275,6 +277,7 @@ impl Figures {
             telemetry: parts.telemetry.figures(),
         };
         figures.counters.extend(share::counters(parts));
+        figures.counters.extend(bucket::counters(parts));
         figures.counters.extend(refusals(parts));
         figures
     }

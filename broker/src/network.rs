@@ -2,6 +2,7 @@
 //! [`Dispatch`] in order, and sends the responses in order.
 //!
 //! - [`listener`] accepts connections within the configured limits and those of [`descriptors`];
+//! - [`handovers`] takes over clients that have dialled a coordinator;
 //! - [`transport`] is the socket, with or without TLS;
 //! - [`connection`] runs one connection as one task, with [`frame_reader`] for requests and
 //!   [`frame_writer`] for responses;
@@ -19,7 +20,8 @@
 //! the last call has returned. So everything that a handler does before it returns happens in the
 //! order of the requests. A handler may return a [`Reply::Later`] whose future only *waits*; then
 //! the next request starts immediately. Responses leave in the order of the requests, in whatever
-//! order they become ready.
+//! order they become ready. Such a future is first polled after the earlier responses are sent, so
+//! state that it reads is at least as recent as they are.
 //!
 //! # Why no queue grows without bound
 //!
@@ -37,6 +39,7 @@ pub(crate) mod connection;
 pub(crate) mod descriptors;
 pub(crate) mod frame_reader;
 pub(crate) mod frame_writer;
+pub(crate) mod handovers;
 pub(crate) mod listener;
 pub(crate) mod login_gate;
 pub(crate) mod memory;
@@ -55,6 +58,8 @@ use std::net::SocketAddr;
 use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
+use ottla_common::acl::LoginGroups;
 use ottla_common::principal::Principal;
 use ottla_common::security_protocol::SecurityProtocol;
 use ottla_common::types::BrokerId;
@@ -88,6 +93,8 @@ pub struct ConnectionInfo {
     pub protocol: SecurityProtocol,
     /// Set by the client's certificate or by its first login. Re-authentication cannot change it.
     identity: OnceLock<Identity>,
+    /// Those of the last login. Re-authentication replaces them.
+    pub(crate) groups: ArcSwap<LoginGroups>,
     /// Set by the first ApiVersions request that contains it.
     pub client_software: OnceLock<ClientSoftware>,
     /// The broker at the other end, once it has authenticated as one.
@@ -124,6 +131,7 @@ impl ConnectionInfo {
             listener,
             protocol,
             identity: OnceLock::new(),
+            groups: ArcSwap::default(),
             client_software: OnceLock::new(),
             peer_broker: OnceLock::new(),
             handshake: Mutex::default(),

@@ -15,6 +15,7 @@
 //!   whether a log may be given up.
 //! - Clients: [`waiting`] parks produces and fetches, [`fetch_sessions`] implements incremental
 //!   fetches, and [`read_replica`] sends consumers to a follower in their rack.
+//! - Records that have left the disks are read from the [`remote`] tier.
 //! - [`log_dir_moves`] moves replicas between log directories of this broker; [`throttle`] limits
 //!   the bandwidth of reassignments; [`housekeeping`] runs the periodic work on the logs.
 
@@ -38,6 +39,7 @@ pub(crate) mod outcome;
 mod ownership;
 pub mod partition;
 pub(crate) mod read_replica;
+pub(crate) mod remote;
 pub(crate) mod replica_manager;
 pub mod resignation;
 pub mod settings;

@@ -76,6 +76,25 @@ pub fn config_of(file: &Path, overrides: &[String]) -> Result<BrokerConfig, Conf
     Serve { id: None, dir: None, listen: None, coordinators: None, config, overrides }.config()
 }
 
+/// The same for a command that needs only some of a broker's configs, and perhaps has no file.
+///
+/// # Errors
+/// All mistakes in the settings.
+pub fn tool_config(
+    file: Option<&Path>,
+    overrides: Vec<String>,
+) -> Result<BrokerConfig, ConfigError> {
+    let config = file.map(Path::to_owned);
+    let serve = Serve { id: None, dir: None, listen: None, coordinators: None, config, overrides };
+    let own = file.map(|_| serve.config());
+    // A broker may get these from its flags, or generate its ID.
+    let filled = Serve { id: Some(0), dir: Some(PathBuf::from("unused")), ..serve };
+    match own {
+        Some(own) => own.or_else(|error| filled.config().map_err(|_| error)),
+        None => filled.config(),
+    }
+}
+
 /// Why a broker with this config would not start. Changes nothing.
 // Boxed for the same reason as `Broker::start`.
 #[inline(never)]
@@ -118,4 +137,19 @@ pub fn run(serve: &Serve) -> anyhow::Result<()> {
         anyhow::ensure!(!has_failed, "no log directory is online; the log above says why");
         anyhow::Ok(())
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tools_take_the_file_of_a_broker_that_gets_its_id_elsewhere() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("broker.properties");
+        for own in ["", "broker.id=5\nlog.dirs=data\n"] {
+            std::fs::write(&file, format!("{own}bucket.url=folder\n")).unwrap();
+            assert!(tool_config(Some(&file), Vec::new()).unwrap().bucket.url.is_some());
+        }
+    }
 }

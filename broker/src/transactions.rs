@@ -86,17 +86,21 @@ pub fn start(
     replicas: Arc<ReplicaManager>,
     background: &Shutdown,
 ) -> Transactions {
-    let runtime_settings = RuntimeSettings {
-        topic: TRANSACTION_STATE,
-        commit_timeout: COMMIT_TIMEOUT,
-        load_buffer_size: usize::try_from(config.load_buffer_size).unwrap_or(usize::MAX),
-        compression: Compression::None,
-    };
+    let runtime_settings = runtime_settings(config);
     let settings = Arc::new(TransactionSettings::new(config));
     let new_shard = move |_| TransactionShard::new(settings.clone());
     let transactions = Runtime::new(runtime_settings, image, replicas, Clock::system(), new_shard);
     background.spawn(transactions.clone().run(background.clone()));
     transactions
+}
+
+pub(crate) fn runtime_settings(config: &TransactionsConfig) -> RuntimeSettings {
+    RuntimeSettings {
+        topic: TRANSACTION_STATE,
+        commit_timeout: COMMIT_TIMEOUT,
+        load_buffer_size: usize::try_from(config.load_buffer_size).unwrap_or(usize::MAX),
+        compression: Compression::None,
+    }
 }
 
 #[cfg(test)]

@@ -1,16 +1,19 @@
-//! Kafka's ACLs: their types, filters over them, and the decision of Kafka's `StandardAuthorizer`.
-//! Brokers enforce the decision, and the command line explains it. Pure.
+//! Kafka's ACLs: their types, filters over them, and the decision of Kafka's `StandardAuthorizer`,
+//! extended to groups and roles. Brokers enforce the decision, and the command line explains it.
+//! Pure.
 
 mod binding;
 mod codes;
 mod decision;
 mod host;
+mod membership;
 mod set;
 
 pub use binding::{AclBinding, AclEntry, AclFilter, PatternFilter, ResourcePattern};
 pub use codes::{AclOperation, PatternType, Permission, ResourceType, UnknownName};
 pub use decision::{Access, AclPolicy, Requester, Verdict};
 pub use host::HostPattern;
+pub use membership::{GROUP_CLAIMS_KEY, LoginGroups, MembershipSupport, Role};
 pub use set::AclSet;
 
 /// The name of the only resource of type [`ResourceType::Cluster`].

@@ -13,6 +13,10 @@
 //! | `/cluster/restored` | none; see [`RESTORED_PATH`] |
 //! | `/cluster/producer_id_range` | [`ProducerIdRange`] |
 //! | `/cluster/adoption` | [`AdoptionPhase`] |
+//! | `/cluster/bucket` | [`BucketOwner`] |
+//! | `/remote_logs/<topic id>.<n>` | [`RemoteLog`] |
+//! | `/remote_logs/<topic id>.purged` | none; see [`RemoteLog::purge_path`] |
+//! | `/cluster/roles/<role>` | [`StoredRole`] |
 //! | `/adoption/deleted/<topic>-<n>` | [`RequestedStart`] |
 //! | `/brokers/ids/<id>` | [`BrokerRegistration`] |
 //! | `/brokers/directories/<id>` | [`BrokerDirectories`] |
@@ -51,6 +55,8 @@ mod disks;
 mod logs;
 mod mirrors;
 mod quotas;
+mod remote;
+mod roles;
 mod secret;
 mod tokens;
 mod trash;
@@ -65,12 +71,16 @@ use crate::text::percent_encoded;
 use crate::types::{BrokerId, TopicId, Uuid, Zxid};
 pub use acls::ResourceAcls;
 pub use adoption::{AdoptionPhase, RequestedStart};
-pub use brokers::{BrokerDirectories, BrokerRegistration, Endpoint, SupportedFeature};
+pub use brokers::{
+    BrokerDirectories, BrokerRegistration, Endpoint, RegisteredLogDirs, SupportedFeature,
+};
 pub use configs::{ConfigKind, ConfigOverrides};
 pub use disks::{DiskCondition, DiskReport, TroubledDisk};
 pub use logs::{AwaitedLog, LogHistory, LogPosition, LogReport, ReportedLog};
 pub use mirrors::{CopiedAccess, MirrorLink, MirroredTopic, OwnedTopics, ProducerIdRange};
 pub use quotas::QuotaEntity;
+pub use remote::{BucketOwner, RemoteLog, UnendedTransaction};
+pub use roles::StoredRole;
 pub use secret::InterBrokerSecret;
 pub use tokens::DelegationToken;
 pub use trash::{RestoredTopic, TrashedPartition, TrashedTopic};
@@ -532,6 +542,7 @@ pub enum TreePath {
         client_id: String,
     },
     Acls(ResourcePattern),
+    Role(String),
     /// By token ID.
     DelegationToken(String),
     DeletedTopic(TopicId),
@@ -541,6 +552,10 @@ pub enum TreePath {
     ProducerIdRange,
     MirrorLink(String),
     MirroredTopic(String),
+    BucketOwner,
+    RemoteLog(TopicId, i32),
+    /// See [`RemoteLog::purge_path`].
+    PurgedRemoteLogs(TopicId),
     Features,
 }
 
@@ -561,6 +576,9 @@ impl TreePath {
             ["cluster", "history", "", ..] => Some(Self::History),
             ["cluster", "restored", "", ..] => Some(Self::Restored),
             ["cluster", "adoption", "", ..] => Some(Self::Adoption),
+            ["cluster", "roles", name, "", ..] if !name.is_empty() => {
+                Some(Self::Role(name.to_owned()))
+            }
             ["brokers", "ids", id, "", ..] => id.parse().ok().map(|id| Self::Broker(BrokerId(id))),
             ["brokers", "topics", topic, "", ..] if !topic.is_empty() => {
                 Some(Self::Topic(topic.to_owned()))
@@ -614,6 +632,11 @@ impl TreePath {
             ["brokers", "topics", topic, "restored", "", ..] => {
                 Some(Self::RestoredTopic(topic.to_owned()))
             }
+            ["cluster", "bucket", "", ..] => Some(Self::BucketOwner),
+            ["remote_logs", name, "", ..] => match name.split_once('.')? {
+                (id, "purged") => id.parse().ok().map(Self::PurgedRemoteLogs),
+                (id, number) => Some(Self::RemoteLog(id.parse().ok()?, number.parse().ok()?)),
+            },
             ["features", "", ..] => Some(Self::Features),
             _ => None,
         }

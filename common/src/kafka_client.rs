@@ -15,6 +15,7 @@ mod bearer;
 mod connection;
 mod error;
 mod iam;
+mod kerberos;
 mod sasl;
 mod security;
 mod transport;

@@ -17,7 +17,7 @@ use std::net::SocketAddr;
 use std::ops::Range;
 use std::time::Duration;
 
-use tokio::net::{TcpListener, TcpStream, lookup_host};
+use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
 
 pub use connection_limits::{
     ConnectionCounts, ConnectionLimits, ConnectionPermit, LimitKeys, SharedLimits,
@@ -99,14 +99,22 @@ pub fn free_ports(count: u16, from: u16) -> io::Result<u16> {
         if !(SERVERS_PORTS.start..=last).contains(&first) {
             first = SERVERS_PORTS.start;
         }
-        let is_taken = |port: &u16| std::net::TcpListener::bind(("127.0.0.1", *port)).is_err();
-        match (first..first + count).find(is_taken) {
+        match (first..first + count).find(|port| probe(*port).is_err()) {
             None => return Ok(first),
             Some(taken) => first = taken + 1,
         }
     }
     let reason = format!("no {count} free ports in a row in {SERVERS_PORTS:?}");
     Err(io::Error::new(io::ErrorKind::AddrInUse, reason))
+}
+
+/// Binds a port of the loopback address, and does not listen. A process that another thread is
+/// starting holds a copy of the socket until its `exec`, and a listener would keep the port taken.
+fn probe(port: u16) -> io::Result<TcpSocket> {
+    let socket = TcpSocket::new_v4()?;
+    socket.set_reuseaddr(true)?;
+    socket.bind(SocketAddr::from(([127_u8, 0, 0, 1], port)))?;
+    Ok(socket)
 }
 
 impl Listener {
@@ -248,6 +256,15 @@ mod tests {
         assert!(error.to_string().contains(&address.to_string()), "{error}");
         assert!(bind("no.such.host.invalid:1").await.is_err());
         assert!(bind(":0").await.is_ok());
+    }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn a_probe_that_is_still_open_leaves_its_port_to_a_server() {
+        let inherited = probe(0).unwrap();
+        let address = inherited.local_addr().unwrap();
+        let _server = bind(&address.to_string()).await.unwrap();
+        assert!(probe(address.port()).is_err());
     }
 
     #[test]

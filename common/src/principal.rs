@@ -6,6 +6,14 @@ use std::str::FromStr;
 /// The kind of every principal that a login produces.
 pub const USER: &str = "User";
 
+/// In ACLs and roles: all clients whose OAuth token names this group.
+pub const GROUP: &str = "Group";
+
+/// In ACLs: the members of a role.
+pub const ROLE: &str = "Role";
+
+const ROLE_NAME_SIZE_MAX: usize = 249;
+
 const ANONYMOUS: &str = "ANONYMOUS";
 
 /// Written as `KIND:NAME`, for example `User:alice` or `User:CN=app,O=Example`. Both parts are
@@ -21,6 +29,40 @@ impl Principal {
         Self { kind: USER.to_owned(), name: name.into() }
     }
 
+    pub fn group(name: impl Into<String>) -> Self {
+        Self { kind: GROUP.to_owned(), name: name.into() }
+    }
+
+    pub fn role(name: impl Into<String>) -> Self {
+        Self { kind: ROLE.to_owned(), name: name.into() }
+    }
+
+    /// Reads `Group:ops`, `Role:admins`, or a user as [`Self::parse_user`] does.
+    ///
+    /// # Errors
+    /// If no ACL can name the principal, or its type is misspelled.
+    pub fn parse_any(text: &str) -> Result<Self, String> {
+        let (kind, name) = text.split_once(':').unwrap_or_default();
+        match [GROUP, ROLE].into_iter().find(|known| known.eq_ignore_ascii_case(kind)) {
+            None => Self::parse_user(text),
+            Some(known) if known != kind || name.trim() != name => Err(format!(
+                "write {:?}, or {:?} if all of it is a user's name",
+                format!("{known}:{}", name.trim()),
+                format!("{USER}:{text}")
+            )),
+            Some(_) => {
+                let principal = Self { kind: kind.to_owned(), name: name.to_owned() };
+                principal.acl_flaw().map_or(Ok(principal), Err)
+            }
+        }
+    }
+
+    /// Like [`Self::parse_any`], but what only resembles a group or a role is a user, such as
+    /// `group:ops` or `Role:a/b`. Scripts for release 0.1.0 name users in that way.
+    pub fn parse_in_acl(text: &str) -> Result<Self, String> {
+        Self::parse_any(text).or_else(|cause| Self::parse_user(text).map_err(|_| cause))
+    }
+
     /// Reads a user as people write it: `alice` or `User:alice`. Only `User:` is a type, so
     /// `team:bob` is the user of that name.
     ///
@@ -29,10 +71,10 @@ impl Principal {
     pub fn parse_user(text: &str) -> Result<Self, String> {
         let name = match text.split_once(':') {
             Some((USER, name)) => name,
-            Some((kind, name)) if kind.eq_ignore_ascii_case(USER) || kind == "Group" => {
+            Some((kind, name)) if kind.eq_ignore_ascii_case(USER) || kind == GROUP => {
                 return Err(format!(
-                    "the only type of principal is User, not {kind}: write {:?}, or {:?} if all \
-                     of it is the user's name",
+                    "expected the type User, not {kind}: write {:?}, or {:?} if all of it is the \
+                     user's name",
                     format!("{USER}:{name}"),
                     format!("{USER}:{text}")
                 ));
@@ -53,6 +95,41 @@ impl Principal {
             ));
         }
         self.name.is_empty().then(|| format!("{text:?} has no name; User:* is everyone"))
+    }
+
+    /// Why an ACL for this principal can never apply, with the remedy.
+    pub fn acl_flaw(&self) -> Option<String> {
+        let name = self.name.as_str();
+        match self.kind.as_str() {
+            GROUP if ["", "*"].contains(&name) => {
+                Some(format!("no group is named {name:?}; User:* is everyone"))
+            }
+            GROUP => None,
+            ROLE => {
+                let is_legal = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
+                let is_valid = name.chars().all(is_legal)
+                    && name.len() <= ROLE_NAME_SIZE_MAX
+                    && !["", ".", ".."].contains(&name);
+                (!is_valid).then(|| {
+                    format!(
+                        "a role's name has 1 to {ROLE_NAME_SIZE_MAX} letters, digits and . _ -, \
+                         unlike {name:?}"
+                    )
+                })
+            }
+            _ => self.flaw(),
+        }
+    }
+
+    /// Why this principal cannot be a member of a role.
+    pub fn member_flaw(&self) -> Option<String> {
+        let text = self.to_string();
+        if ![USER, GROUP].contains(&self.kind.as_str()) {
+            return Some(format!("a role holds users and groups, not {text:?}"));
+        }
+        let has_star = self.name.ends_with('*');
+        let star = has_star.then(|| format!("{text:?}: in a role, a star is no wildcard"));
+        star.or_else(|| self.acl_flaw())
     }
 
     /// A client that has not logged in.
@@ -94,6 +171,36 @@ mod tests {
         assert_eq!("User:urn:app".parse(), Ok(Principal::user("urn:app")));
         assert_eq!(Principal::anonymous().to_string(), "User:ANONYMOUS");
         assert!("alice".parse::<Principal>().is_err());
+    }
+
+    #[test]
+    fn acls_also_name_groups_and_roles() {
+        for (text, principal) in [
+            ("Group:/eng/ops", Principal::group("/eng/ops")),
+            ("Role:on-call", Principal::role("on-call")),
+            ("User:Role:x", Principal::user("Role:x")),
+            ("team:bob", Principal::user("team:bob")),
+            ("*", Principal::user("*")),
+        ] {
+            assert_eq!(Principal::parse_any(text), Ok(principal));
+        }
+        for text in
+            ["group:ops", "ROLE:x", "Group: ops", "Group:", "Group:*", "Role:a/b", "Role:.."]
+        {
+            assert!(Principal::parse_any(text).is_err(), "{text}");
+        }
+        for member in [Principal::role("x"), Principal::user("*"), Principal::user("")] {
+            assert!(member.member_flaw().is_some(), "{member}");
+        }
+    }
+
+    #[test]
+    fn in_an_acl_what_only_resembles_a_group_or_a_role_is_a_user() {
+        for text in ["group:ops", "role:x", "ROLE:x", "Role:a/b", "Role: x"] {
+            assert_eq!(Principal::parse_in_acl(text), Ok(Principal::user(text)));
+        }
+        assert_eq!(Principal::parse_in_acl("Role:x"), Ok(Principal::role("x")));
+        assert!(Principal::parse_in_acl("Group:*").unwrap_err().contains("no group is named"));
     }
 
     #[test]

@@ -204,7 +204,7 @@ impl Refusals {
 }
 
 /// A process that dials one of its machine's addresses gets that address as its own.
-fn is_local(peer: IpAddr, own: IpAddr) -> bool {
+pub fn is_local(peer: IpAddr, own: IpAddr) -> bool {
     peer.to_canonical().is_loopback() || peer.to_canonical() == own.to_canonical()
 }
 

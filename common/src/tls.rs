@@ -32,6 +32,7 @@ mod watch;
 
 pub use acceptor::Acceptor;
 pub use connector::Connector;
+pub(crate) use connector::connect_to_anyone;
 pub use error::{HandshakeError, TlsError};
 pub use options::{AcceptorOptions, ClientAuth, ConnectorOptions, ReloadChecks};
 pub use protocols::TlsProtocols;

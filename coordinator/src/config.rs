@@ -26,15 +26,18 @@
 //! | `connections.per.ip.max` | 5000 | maximum number of connections from one address |
 //! | `log.format`, `log.filter` | `text`, `info` | format and filter of the process's log |
 //! | `super.digest` | | `user:hash` of the superuser, as in `digest` ACLs |
-//! | `kafka.listener.name` | | the brokers' listener that Kafka clients are sent to; see `kafka` |
+//! | `kafka.bootstrap.enable` | true | whether Kafka clients may use the client ports |
+//! | `kafka.listener.name` | | the brokers' listeners that Kafka clients get; see `kafka` |
+//! | `kafka.tls.client.auth` | `same` | `broker` exempts Kafka clients from `tls.client.auth` |
 //! | `http.listen` | | address of `/metrics`, `/health` and `/ready`; off if not set |
 //! | `http.tls.key.store`, `.password`, `.type` | | with it, that address speaks only HTTPS |
 //! | `config.providers` | | fill in variables in values; `serve` applies them |
 //!
-//! [`access`] has the options for logins, [`zookeeper`] those for TLS.
+//! [`access`] has the options for logins, [`zookeeper`] those for TLS, [`kerberos`] its own.
 
 pub(crate) mod access;
 mod jaas;
+pub mod kerberos;
 pub mod members;
 pub(crate) mod mistakes;
 pub mod zookeeper;
@@ -50,7 +53,7 @@ use self::members::EnsembleConfig;
 use self::mistakes::Mistakes;
 use self::zookeeper::{TlsOptions, ZooKeeperOptions};
 
-pub const KEYS: [&str; 21] = [
+pub const KEYS: [&str; 23] = [
     "id",
     "data.dir",
     "listen",
@@ -66,7 +69,9 @@ pub const KEYS: [&str; 21] = [
     "log.format",
     "log.filter",
     "super.digest",
+    "kafka.bootstrap.enable",
     "kafka.listener.name",
+    "kafka.tls.client.auth",
     "http.listen",
     "http.tls.key.store",
     "http.tls.key.store.password",
@@ -94,7 +99,11 @@ pub struct Config {
     pub zookeeper: ZooKeeperOptions,
     /// `tls.*`; `None` without a TLS port.
     pub tls: Option<TlsOptions>,
+    pub serves_kafka: bool,
+    /// Names, separated by commas.
     pub kafka_listener_name: Option<String>,
+    /// `kafka.tls.client.auth=broker`.
+    pub brokers_judge_certificates: bool,
     pub http_listen: Option<String>,
     pub http_key_store: Option<Store>,
     pub access: AccessOptions,
@@ -120,7 +129,9 @@ impl Config {
             ensemble: EnsembleConfig::default(),
             zookeeper: ZooKeeperOptions::default(),
             tls: None,
+            serves_kafka: true,
             kafka_listener_name: None,
+            brokers_judge_certificates: false,
             http_listen: None,
             http_key_store: None,
             access: AccessOptions::default(),
@@ -130,8 +141,13 @@ impl Config {
     /// Parses settings. Unknown names are errors. Reports all errors together.
     pub fn from_settings(settings: &Settings) -> Result<Self, ConfigError> {
         let mut mistakes = Mistakes::default();
-        let keys =
-            || KEYS.into_iter().chain(members::KEYS).chain(zookeeper::KEYS).chain(access::KEYS);
+        let keys = || {
+            KEYS.into_iter()
+                .chain(members::KEYS)
+                .chain(zookeeper::KEYS)
+                .chain(access::KEYS)
+                .chain(kerberos::KEYS)
+        };
         mistakes.or_default(settings.check_keys(|key| keys().any(|known| known == key), keys()));
         let defaults = Self::new(mistakes.or_default(settings.required("data.dir")));
         let member_id = settings.number("id", defaults.member_id.0, members::MEMBER_IDS);
@@ -186,7 +202,9 @@ impl Config {
             ensemble: mistakes.or_default(EnsembleConfig::from_settings(settings, member_id)),
             zookeeper: mistakes.or_default(ZooKeeperOptions::from_settings(settings)),
             tls: mistakes.or_default(TlsOptions::from_settings(settings)),
+            serves_kafka: mistakes.or(settings.boolean("kafka.bootstrap.enable", true), true),
             kafka_listener_name: text("kafka.listener.name"),
+            brokers_judge_certificates: mistakes.or_default(brokers_judge_certificates(settings)),
             http_listen: text("http.listen"),
             http_key_store: zookeeper::store(settings, "http.tls.key.store"),
             access: mistakes.or_default(AccessOptions::from_settings(settings)),
@@ -195,6 +213,15 @@ impl Config {
         mistakes.check()?;
         Ok(config)
     }
+}
+
+fn brokers_judge_certificates(settings: &Settings) -> Result<bool, ConfigError> {
+    settings.read("kafka.tls.client.auth", false, |text| match text.to_ascii_lowercase().as_str() {
+        "same" => Ok(false),
+        "broker" if settings.get("tls.listen").is_some() => Ok(true),
+        "broker" => Err("expected same, since there is no tls.listen".to_owned()),
+        _ => Err("expected same or broker".to_owned()),
+    })
 }
 
 #[cfg(test)]

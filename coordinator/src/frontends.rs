@@ -57,8 +57,13 @@ pub struct Arrival<S = Stream> {
 pub struct Entrance {
     /// Present on the TLS port.
     pub acceptor: Option<Acceptor>,
+    /// Whether the handshake accepts any client certificate or none. The acceptor's rules then
+    /// apply once the protocol is known, and not to Kafka's clients, whom a broker judges.
+    pub judges_later: bool,
     /// Protected mode: decides which peers may be served without a login.
     pub guard: PeerGuard,
+    /// `None` if Kafka's clients are not served.
+    pub(crate) gateway: Option<Arc<kafka::Gateway>>,
 }
 
 /// The protocol of a connection.
@@ -144,9 +149,10 @@ impl FrontEnds {
         entrance: Entrance,
         shutdown: Shutdown,
     ) -> Option<Serving> {
-        let Entrance { acceptor, guard } = entrance;
+        let Entrance { acceptor, judges_later, guard, gateway } = entrance;
         // If sessions need a login, a peer that protected mode would refuse may stay to log in.
-        // Kafka clients and four-letter words have no login, so `must_log_in` restricts them.
+        // Kafka's clients log in at a broker. Four-letter words have no login, so `must_log_in`
+        // restricts them.
         let is_allowed = guard.allows(&stream, peer);
         if !is_allowed && !self.service.requires_login() {
             guard.log_refusal(peer);
@@ -156,16 +162,15 @@ impl FrontEnds {
         let connection = self.connections.add(peer, acceptor.is_some(), now_ms);
         let login_log = &self.service.options().login_log;
         let attempt = LoginAttempt { host: peer.ip(), mechanism: "x509", user: None };
+        let log_refusal = |error: &HandshakeError| {
+            if let HandshakeError::Refused(reason) = error {
+                login_log.failed(attempt, reason);
+            }
+        };
         let beginning = async {
-            let stream = match acceptor {
-                None => Stream::Plain(stream),
-                Some(acceptor) => Box::pin(acceptor.accept(stream)).await.inspect_err(|error| {
-                    if let HandshakeError::Refused(reason) = error {
-                        login_log.failed(attempt, reason);
-                    }
-                })?,
-            };
-            let subject = stream.peer_x509_id();
+            let handshake = Box::pin(handshake(acceptor.as_ref(), judges_later, stream));
+            let (stream, judged) = handshake.await.inspect_err(log_refusal)?;
+            let (subject, refusal) = (judged.as_ref().ok().cloned().flatten(), judged.err());
             if let Some(subject) = &subject {
                 login_log.succeeded(LoginAttempt { user: Some(subject), ..attempt });
             }
@@ -174,8 +179,13 @@ impl FrontEnds {
             // A certificate that counts as a login is enough.
             let must_log_in = (!is_allowed || !self.service.options().logins.schemes.is_empty())
                 && !certificate.as_ref().is_some_and(is_login);
-            let read = BytesMut::new();
-            recognise(Arrival { stream, peer, read, certificate, must_log_in, connection }).await
+            let (read, must_log_in) = (BytesMut::new(), must_log_in || refusal.is_some());
+            let arrival = Arrival { stream, peer, read, certificate, must_log_in, connection };
+            let (protocol, arrival) = recognise(arrival).await?;
+            match refusal.filter(|_| protocol != Protocol::Kafka).inspect(log_refusal) {
+                Some(refusal) => Err(std::io::Error::from(refusal)),
+                None => Ok((protocol, arrival)),
+            }
         };
         let deadline = Duration::from_millis(HELLO_DEADLINE_MS);
         let recognised = tokio::select! {
@@ -184,10 +194,10 @@ impl FrontEnds {
         };
         match recognised {
             Ok(Ok((protocol, arrival))) => {
-                if !is_allowed && matches!(protocol, Protocol::Kafka | Protocol::FourLetterWord) {
+                if !is_allowed && protocol == Protocol::FourLetterWord {
                     guard.log_refusal(peer);
                 }
-                self.dispatch(protocol, arrival, shutdown)
+                self.dispatch(protocol, arrival, gateway, shutdown)
             }
             Ok(Err(error)) => {
                 tracing::debug!(%peer, %error, "connection broke");
@@ -204,17 +214,19 @@ impl FrontEnds {
         self: Arc<Self>,
         protocol: Protocol,
         arrival: Arrival,
+        gateway: Option<Arc<kafka::Gateway>>,
         shutdown: Shutdown,
     ) -> Option<Serving> {
         let (peer, service) = (arrival.peer, Arc::clone(&self.service));
         Some(match protocol {
             Protocol::Native => Box::pin(native::serve(arrival, service, shutdown)),
-            // Kafka's clients cannot log in here, and go on to their next bootstrap address.
-            Protocol::Kafka if arrival.must_log_in => {
-                tracing::debug!(%peer, "connection of a Kafka client closed: no login");
-                return None;
+            Protocol::Kafka => {
+                let Some(gateway) = gateway else {
+                    tracing::debug!(%peer, "Kafka client closed: kafka.bootstrap.enable is false");
+                    return None;
+                };
+                Box::pin(async move { self.kafka.serve(arrival, &gateway, shutdown).await })
             }
-            Protocol::Kafka => Box::pin(async move { self.kafka.serve(arrival, shutdown).await }),
             Protocol::ZooKeeper => Box::pin(zookeeper::serve(arrival, service, shutdown)),
             Protocol::FourLetterWord => Box::pin(async move {
                 tokio::select! {
@@ -228,6 +240,28 @@ impl FrontEnds {
             }
         })
     }
+}
+
+/// The subject of a client's certificate, if it has one that counts; or why the port's rules refuse
+/// the client.
+type Judged = Result<Option<String>, HandshakeError>;
+
+/// Performs the TLS handshake, if the port has one.
+async fn handshake(
+    acceptor: Option<&Acceptor>,
+    judges_later: bool,
+    socket: TcpStream,
+) -> Result<(Stream, Judged), HandshakeError> {
+    let Some(acceptor) = acceptor else { return Ok((Stream::Plain(socket), Ok(None))) };
+    if !judges_later {
+        let stream = acceptor.accept(socket).await?;
+        let subject = stream.peer_x509_id();
+        return Ok((stream, Ok(subject)));
+    }
+    let stream = acceptor.accept_anyone(socket).await?;
+    let judged = acceptor.judge(&stream.peer_certificates());
+    let judged = judged.map(|accepted| accepted.and_then(|_| stream.peer_x509_id()));
+    Ok((stream, judged))
 }
 
 /// Reads until the protocol is clear.

@@ -24,5 +24,5 @@ pub mod sessions;
 pub mod storage;
 pub mod tree;
 pub mod watches;
-mod zoo_cfg;
+pub mod zoo_cfg;
 mod zookeeper_data;

@@ -206,6 +206,28 @@ pub(crate) const KAFKA_STALL_MS: u64 = 30_000;
 /// milliseconds.
 pub(crate) const KAFKA_LINGER_MS: u64 = 500;
 
+/// How many brokers are tried for one Kafka client. Each costs a descriptor while it is dialled.
+pub(crate) const HANDOVER_BROKERS_MAX: usize = 4;
+
+/// How long a broker may take to answer before the next one is dialled too, in milliseconds.
+pub(crate) const HANDOVER_HESITATION_MS: u64 = 250;
+
+/// How long each step of a handover may take, in milliseconds.
+pub(crate) const HANDOVER_TIMEOUT_MS: u64 = 5_000;
+
+/// How long connecting to a broker may take if the member could answer the client itself, in
+/// milliseconds. Some clients wait only two seconds for their first response.
+pub(crate) const HANDOVER_OPTIONAL_CONNECT_MS: u64 = 1_100;
+
+/// The buffer for each direction of a connection that is handed over, in bytes.
+pub(crate) const RELAY_BUFFER_SIZE: usize = 8 * 1024;
+
+/// How often such a connection checks whether it has to end, in milliseconds.
+pub(crate) const RELAY_CHECK_MS: u64 = 1_000;
+
+/// How long it may be idle while there is little room for further ones, in milliseconds.
+pub(crate) const KAFKA_CROWDED_IDLE_MS: u64 = 5_000;
+
 /// Maximum size of a message between members, in bytes: several log entries, or one of the maximum
 /// size.
 pub(crate) const PEER_FRAME_SIZE_MAX: usize = 32 * 1024 * 1024;

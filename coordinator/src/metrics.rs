@@ -20,6 +20,10 @@ pub struct Metrics {
     pub elections: Histogram,
     /// Sessions that this member expired as the leader.
     pub sessions_expired: Counter,
+    /// Connections of Kafka clients that a broker has taken.
+    pub handovers: Counter,
+    /// Those for which brokers were tried in vain, or there was no room.
+    pub failed_handovers: Counter,
     /// What `/health` lists as warnings.
     pub problems: Problems,
     pub certificates: ServedCertificates,

@@ -11,6 +11,7 @@ mod authentication;
 mod backup;
 mod client_request;
 mod configured;
+mod kerberos;
 mod members;
 mod opening;
 mod read_only;

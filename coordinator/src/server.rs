@@ -7,6 +7,7 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use ottla_common::audit::AuditLog;
 use ottla_common::http::monitoring::HttpAccess;
+use ottla_common::kerberos::KerberosAcceptor;
 use ottla_common::net::{self, ConnectionLimits, LimitKeys, Listener};
 use ottla_common::process::open_files::files_allowed;
 use ottla_common::protected_mode::{GuardedListener, HTTP, PeerGuard, ProtectedMode};
@@ -23,6 +24,7 @@ use crate::consensus::raft::{Member, MemberRole, Membership};
 use crate::consensus::{Ensemble, EnsembleOptions, NetworkOptions, StartError};
 use crate::frontends::four_letter::ReportedConfig;
 use crate::frontends::http::disk_space::DiskSpace;
+use crate::frontends::kafka::Gateway;
 use crate::frontends::{self, Entrance, FrontEnds};
 use crate::limits::HTTP_CONNECTIONS_MAX;
 use crate::login_log::LoginLog;
@@ -64,6 +66,8 @@ pub enum Error {
     Io(#[from] std::io::Error),
     #[error("{0}. To join an existing ensemble with this key, set peer.key.length.min=0")]
     WeakPeerKey(String),
+    #[error("Kerberos of zookeeper.jaas.file: {0}")]
+    Kerberos(String),
 }
 
 #[derive(Debug)]
@@ -110,6 +114,7 @@ impl Server {
         shutdown: Shutdown,
     ) -> Result<RunningServer, Error> {
         check_peer_key(&config)?;
+        let kerberos = kerberos_acceptor(&config).await?;
         let audit = config.access.audit.as_ref().map(AuditLog::start).transpose()?;
         let login_log = LoginLog::new(config.member_id, audit);
         let insecure = config.access.insecure_listeners.clone();
@@ -141,7 +146,8 @@ impl Server {
         let (ensemble, live) = started.map_err(std::io::Error::from)??;
         let (reported, disk) = (ReportedConfig::of(&config), DiskSpace::new(&config.data_dir));
         let configured = membership_of(&config.ensemble.members);
-        let options = service_options(config, metrics, mode, login_log);
+        let mut options = service_options(config, metrics, mode, login_log);
+        options.sasl.kerberos = kerberos;
         let member_id = options.member_id;
         let service = Arc::new(Service::new(options, live, ensemble));
         let (expiring, stop) = (Arc::clone(&service), shutdown.clone());
@@ -209,6 +215,21 @@ fn check_peer_key(config: &Config) -> Result<(), Error> {
     Ok(())
 }
 
+/// Fails if no client could log in: the library is missing, or the keytab is wrong.
+async fn kerberos_acceptor(config: &Config) -> Result<Option<Arc<KerberosAcceptor>>, Error> {
+    let Some(options) = &config.zookeeper.kerberos else { return Ok(None) };
+    if options.removes_realm && options.rules.ignore_realm() {
+        tracing::warn!(
+            "a Kerberos rule does not look at the realm ($0), and the realm is removed, so a \
+             principal of any trusted realm can become a local user"
+        );
+    }
+    let acceptor =
+        KerberosAcceptor::new(options.key.clone(), options.rules.clone(), Arc::default());
+    acceptor.check().await.map_err(Error::Kerberos)?;
+    Ok(Some(acceptor))
+}
+
 fn service_options(
     config: Config,
     metrics: Arc<Metrics>,
@@ -221,6 +242,7 @@ fn service_options(
         users: users.map(|(name, secret)| (name.clone(), secret.expose().to_owned())).collect(),
         is_required: zookeeper.requires_sasl,
         super_users: zookeeper.super_users.clone(),
+        kerberos: None,
     };
     ServiceOptions {
         tasks: Tasks::default(),
@@ -263,6 +285,11 @@ impl Ports {
             connections_per_ip_max: config.connections_per_ip_max,
             loopback_reserve: LOOPBACK_RESERVE,
         };
+        // Kafka's clients must leave room for the brokers' sessions. Each also needs a descriptor
+        // for its connection to a broker.
+        let places = (limits.connections_max / 4).min(files_allowed() / 16).max(1);
+        let per_address = (limits.connections_per_ip_max / 2).max(1);
+        let gateway = config.serves_kafka.then(|| Arc::new(Gateway::new(places, per_address)));
         let has_login = !config.access.logins.schemes.is_empty();
         let mut listeners = Vec::new();
         // Without a plain port there must be a TLS port.
@@ -270,7 +297,8 @@ impl Ports {
             let bound = net::bind(&config.listen).await?;
             let (name, address) = (access::CLIENT, bound.local_addr()?);
             let guard = mode.guard(GuardedListener { name, address, has_login });
-            let entrance = Entrance { acceptor: None, guard };
+            let entrance =
+                Entrance { acceptor: None, judges_later: false, guard, gateway: gateway.clone() };
             listeners.push((Listener::new(bound, limits, LIMIT_KEYS), entrance));
         }
         let mut client_address = None;
@@ -285,7 +313,8 @@ impl Ports {
             let has_login = has_login || tls.client_auth == ClientAuth::Need;
             let guard = mode.guard(GuardedListener { name, address, has_login });
             secure_address = Some(address);
-            listeners.push((listener, Entrance { acceptor: Some(acceptor), guard }));
+            let (acceptor, judges_later) = (Some(acceptor), config.brokers_judge_certificates);
+            listeners.push((listener, Entrance { acceptor, judges_later, guard, gateway }));
         }
         let client_address = client_address.or(secure_address);
         let client_address = client_address.ok_or(std::io::ErrorKind::AddrNotAvailable);

@@ -60,7 +60,19 @@ pub(crate) fn read(file: &Path, properties: &[String]) -> Result<ZooCfg, ConfigE
     if let Some(dynamic) = given.get("dynamicConfigFile").cloned() {
         mistakes.or_default(add_file(&mut given, Path::new(&dynamic.value)));
     }
+    // ZooKeeper allows `srvr` whatever the list says, since `zkServer.sh status` sends it.
+    let key = "4lw.commands.whitelist";
+    if let Some(Setting { value, source, place }) = given.get(key).cloned()
+        && !value.contains('*')
+    {
+        given.set(key.to_owned(), format!("srvr,{value}"), source, place);
+    }
     Translation::new(file, given, mistakes).finish()
+}
+
+/// Whether a `zoo.cfg` may have this key, with or without an effect.
+pub fn is_known(key: &str) -> bool {
+    keys::meaning(key) != keys::Meaning::Unknown
 }
 
 /// Adds the settings of a file. As in ZooKeeper, their names may have the prefix `zookeeper.`.
@@ -94,8 +106,9 @@ fn add_property(given: &mut Settings, property: &str) -> Result<(), ConfigError>
 
 /// Whether a property is ZooKeeper's, or ours, although its name lacks the prefix `zookeeper.`.
 fn is_property_without_prefix(name: &str) -> bool {
-    const NAMES: [&str; 4] = [
+    const NAMES: [&str; 5] = [
         "java.security.auth.login.config",
+        "java.security.krb5.conf",
         "jute.maxbuffer",
         "readonlymode.enabled",
         "request_throttle_drop_stale",

@@ -27,6 +27,7 @@ data:
     tls.key.store=/etc/ottla/server.pem
     tls.trust.store=/etc/ottla/ca.pem
     tls.client.auth=none
+    kafka.tls.client.auth=broker
     peer.tls=true
     auth.required=digest
     config.providers=env,file
@@ -47,6 +48,7 @@ data:
     tls.key.store=/etc/ottla/server.pem
     tls.trust.store=/etc/ottla/ca.pem
     tls.client.auth=none
+    kafka.tls.client.auth=broker
     peer.tls=true
     auth.required=digest
     config.providers=env,file
@@ -67,6 +69,7 @@ data:
     tls.key.store=/etc/ottla/server.pem
     tls.trust.store=/etc/ottla/ca.pem
     tls.client.auth=none
+    kafka.tls.client.auth=broker
     peer.tls=true
     auth.required=digest
     config.providers=env,file
@@ -112,7 +115,7 @@ spec:
         app.kubernetes.io/component: coordinator
       annotations:
         # Restarts the pods when their configuration changes.
-        checksum/config: 1c446bf652973c4df85112141335ae220ed0895342b9797c298baf9a2c3892bb
+        checksum/config: ae459fd75fb71934a9c815adbaa68294043d57f25bbd2f3dce8a269c155bf4f7
     spec:
       terminationGracePeriodSeconds: 60
       automountServiceAccountToken: false

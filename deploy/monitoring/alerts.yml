@@ -1,4 +1,4 @@
-# Alerts for Prometheus. docs/operations.md says for each what to do.
+# Alerts for Prometheus. docs/operate/monitoring.md says for each what to do.
 groups:
   - name: ottla
     rules:
@@ -109,6 +109,20 @@ groups:
           severity: warning
         annotations:
           summary: "A certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
+      - alert: OttlaBucketFailing
+        expr: ottla_broker_bucket_problems > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has a problem with the bucket; its /health names it"
+      - alert: OttlaBackupOld
+        expr: ottla_broker_bucket_backup_age_seconds > 30 or ottla_broker_bucket_metadata_age_seconds > 30
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "A restore would lack the last {{ $value | humanizeDuration }} of {{ $labels.instance }}"
       - alert: OttlaMirrorStopped
         expr: sum by (link) (ottla_mirror_stopped_partitions) > 0
         for: 1m

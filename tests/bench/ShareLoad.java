@@ -30,7 +30,7 @@ public class ShareLoad {
         }
         try (var admin = Admin.create(base)) {
             for (int run = 0; run < sizes.length; run++) {
-                var group = new ConfigResource(ConfigResource.Type.GROUP, "load-" + run);
+                var group = new ConfigResource(ConfigResource.Type.GROUP, topic + "-" + run);
                 var earliest = new AlterConfigOp(new ConfigEntry("share.auto.offset.reset", "earliest"), AlterConfigOp.OpType.SET);
                 admin.incrementalAlterConfigs(Map.of(group, List.of(earliest))).all().get();
                 var config = new HashMap<>(base);

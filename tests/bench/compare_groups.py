@@ -7,7 +7,7 @@ usage: compare_groups.py --ottla PATH --kafka tests/compat/java/kafka [--rounds 
 
 Each case runs on a new server: a broker of Ottla with a coordinator in the same process (`ottla dev`), or a Kafka
 broker that is its own KRaft controller, with the default configuration (which limits neither `group.max.size` nor
-`group.consumer.max.size`) and a heap of 1 GB, as its scripts set it. A tenth of the load warms up the server.
+`group.consumer.max.size`) and a heap of 1 GB, as its scripts set it. The load runs twice, first as a warm-up.
 `ottla bench groups` is the load for both, with one connection per member. Members send heartbeats at the interval of
 their protocol, but every 200 ms during a rebalance, so that the server and not the interval decides the result.
 """
@@ -22,6 +22,7 @@ import subprocess
 import sys
 import time
 
+from figures import print_comparison
 from single_broker import SingleBroker, fdatasync_ms
 
 
@@ -65,13 +66,11 @@ def measure(kind, arguments, case):
     groups, members, partitions, protocol = case
     server = Server(kind, arguments)
     try:
-        common = ["--protocol", protocol]
-        warm_up = (max(groups // 10, 1), members if groups > 1 else max(members // 10, 1))
-        server.bench(*warm_up, partitions, *common, "--seconds", "3", "--rebalances", "1")
+        load = [groups, members, partitions, "--protocol", protocol, "--seconds", str(arguments.seconds),
+                "--rebalances", str(arguments.rebalances)]
+        server.bench(*load)
         before = server.cpu_seconds()
-        figures = server.bench(
-            groups, members, partitions, *common, "--seconds", str(arguments.seconds),
-            "--rebalances", str(arguments.rebalances))
+        figures = server.bench(*load)
         figures["cpu"] = server.cpu_seconds() - before
         figures["memory"] = server.memory_mb("VmHWM")
         return figures
@@ -126,16 +125,6 @@ def parsed():
     return parser.parse_args()
 
 
-def table(figures):
-    print("\n| case | unit | Ottla | Kafka | Ottla : Kafka |\n|---|---|---|---|---|")
-    for (case, name, unit), values in figures.items():
-        median = {kind: statistics.median(found) for kind, found in values.items()}
-        ours, theirs = median.get("ottla"), median.get("kafka")
-        text = ["-" if value is None else f"{value:,.2f}" for value in (ours, theirs)]
-        ratio = f"{ours / theirs:.2f}" if ours is not None and theirs else "-"
-        print(f"| {name}, {case} | {unit} | {text[0]} | {text[1]} | {ratio} |")
-
-
 def one_round(arguments, number, figures):
     p50, p99 = fdatasync_ms()
     load = os.getloadavg()[0]
@@ -146,7 +135,7 @@ def one_round(arguments, number, figures):
         for kind in [kind for kind in order if arguments.only in (None, kind)]:
             measured = measure(kind, arguments, case)
             for what, unit, value in rows(measured):
-                found = figures.setdefault((name, what, unit), {})
+                found = figures.setdefault((f"{what}, {name}", unit), {})
                 found.setdefault(kind, []).append(value)
                 print(f"  {name}: {kind} {what} {value:.2f} {unit}", flush=True)
             if measured["errors"]:
@@ -164,7 +153,7 @@ def main():
         for number in range(arguments.rounds):
             one_round(arguments, number, figures)
     finally:
-        table(figures)
+        print_comparison(figures)
 
 
 main()

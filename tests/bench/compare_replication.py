@@ -23,15 +23,16 @@ import json
 import os
 import resource
 import signal
-import statistics
 import subprocess
 import sys
 import tempfile
 import time
 
+from figures import print_comparison
 from servers import Failed, until
 from servers.local import Servers
 from servers.ports import free_ports
+from single_broker import fdatasync_ms
 
 NODES = (1, 2, 3)
 STEP = 5000
@@ -220,18 +221,6 @@ def failover(cluster, put):
 PARTS = {"load": load, "catch-up": catch_up, "failover": failover}
 
 
-def fdatasync_ms():
-    with tempfile.NamedTemporaryFile(prefix="compare-") as file:
-        times = []
-        for _ in range(200):
-            os.write(file.fileno(), b"x" * 4096)
-            began = time.perf_counter()
-            os.fdatasync(file.fileno())
-            times.append((time.perf_counter() - began) * 1000)
-    times.sort()
-    return times[100], times[198]
-
-
 def measure(kind, arguments, part, durability, put):
     cluster = None
     try:
@@ -286,19 +275,11 @@ def main():
         for part, durability in tasks:
             for kind in [kind for kind in order if arguments.only in (None, kind)]:
                 def put(what, value, kind=kind):
-                    figures.setdefault(what, {}).setdefault(kind, []).append(value)
+                    figures.setdefault(tuple(what.split("|")), {}).setdefault(kind, []).append(value)
                     print(f"  {kind}: {what} {value:.2f}", flush=True)
 
                 measure(kind, arguments, part, durability, put)
-    print("\n| case | unit | Ottla | Kafka | Ottla : Kafka |\n|---|---|---|---|---|")
-    for what, values in figures.items():
-        median = {kind: statistics.median(found) for kind, found in values.items()}
-        ours, theirs = median.get("ottla"), median.get("kafka")
-        both = ours is not None and theirs
-        text = ["-" if value is None else f"{value:,.2f}" for value in (ours, theirs)]
-        ratio = f"{ours / theirs:.2f}" if both else "-"
-        label, unit = what.split("|")
-        print(f"| {label} | {unit} | {text[0]} | {text[1]} | {ratio} |")
+    print_comparison(figures)
 
 
 main()

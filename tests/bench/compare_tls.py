@@ -22,13 +22,13 @@ import resource
 import signal
 import socket
 import ssl
-import statistics
 import struct
 import subprocess
 import sys
 import tempfile
 import time
 
+from figures import print_comparison
 from servers.local import Servers
 from servers.ports import free_ports
 
@@ -126,16 +126,16 @@ def throughput(server, seconds):
         results = load(server, "measured", seconds)
         used = server.cpu_seconds() - before
         gigabytes = sum(result["bytes"] for result in results) / 1e9
-        yield f"{load.__name__}, MB/s", gigabytes * 1000 / sum(result["seconds"] for result in results)
-        yield f"{load.__name__}, CPU s per GB", used / gigabytes
+        yield f"{load.__name__} | MB/s", gigabytes * 1000 / sum(result["seconds"] for result in results)
+        yield f"{load.__name__} | CPU s/GB", used / gigabytes
 
 
 def handshakes(server, seconds):
     server.bench("connect", "--duration", f"{WARM_UP_SECONDS}s")
     before = server.cpu_seconds()
     result = server.bench("connect", "--duration", f"{seconds}s")
-    yield "new connections per second", result["connections_per_second"]
-    yield "CPU ms per new connection", (server.cpu_seconds() - before) * 1000 / result["connections"]
+    yield "new connections | per s", result["connections_per_second"]
+    yield "new connections | CPU ms each", (server.cpu_seconds() - before) * 1000 / result["connections"]
 
 
 def memory(server, count):
@@ -144,8 +144,8 @@ def memory(server, count):
     after = server.memory_mb()
     for connection in connections:
         connection.close()
-    yield f"memory with {count} connections, MB", after
-    yield "of that, added by the connections, MB", after - before
+    yield f"memory with {count:,} connections | MB", after
+    yield "of that, added by the connections | MB", after - before
 
 
 def measure(kind, arguments):
@@ -182,13 +182,9 @@ def main():
         print(f"round {number + 1}", flush=True)
         for kind in kinds if number % 2 == 0 else reversed(kinds):
             for name, value in measure(kind, arguments):
-                figures.setdefault(name, {}).setdefault(kind, []).append(value)
+                figures.setdefault(tuple(name.split(" | ")), {}).setdefault(kind, []).append(value)
                 print(f"  {name}: {kind} {value:.2f}", flush=True)
-    if not arguments.only:
-        print("\n| case | Ottla | Kafka | Ottla : Kafka |\n|---|---|---|---|")
-        for name, values in figures.items():
-            ours, theirs = (statistics.median(values[kind]) for kind in kinds)
-            print(f"| {name} | {ours:.2f} | {theirs:.2f} | {f'{ours / theirs:.2f}' if theirs else '-'} |")
+    print_comparison(figures)
 
 
 if __name__ == "__main__":

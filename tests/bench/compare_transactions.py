@@ -5,7 +5,7 @@ usage: compare_transactions.py --ottla PATH --kafka tests/compat/java/kafka [--r
                                [--producers N…] [--intervals MS…] [--config KEY=VALUE…]
 
 One broker of each kind runs from the beginning to the end, with its default configuration. After the warm-up, each
-round loads them in turns, and the order changes from round to round. The table has the medians of all rounds.
+round loads them in turns, and the order changes from round to round. The table has the medians, with their range.
 
 `TransactionLoad.java` is the load for both, with Kafka's Java client: each producer sends 10 records of 100 bytes to 2 of
 6 partitions, commits when the interval is over, and begins its next transaction immediately. So a single producer with
@@ -20,10 +20,10 @@ import argparse
 import json
 import os
 import signal
-import statistics
 import subprocess
 import sys
 
+from figures import print_comparison
 from single_broker import SingleBroker, fdatasync_ms
 
 HERE = os.path.dirname(os.path.abspath(__file__))
@@ -103,19 +103,10 @@ def one_round(number, load, servers, arguments, figures):
             case = f"{producers} producer{'s' if producers > 1 else ''}, {interval_ms} ms"
             for server in servers if number % 2 == 0 else reversed(servers):
                 measured, load_share = load.run(server, producers, interval_ms, arguments.seconds)
-                for row, value in measured.items():
-                    figures.setdefault((case, *row), {}).setdefault(server.kind, []).append(value)
+                for (name, unit), value in measured.items():
+                    figures.setdefault((f"{name}, {case}", unit), {}).setdefault(server.kind, []).append(value)
                 text = ", ".join(f"{name} {value:.2f} {unit}" for (name, unit), value in measured.items())
                 print(f"  {case}: {server.kind} {text}, load {load_share:.0%}", flush=True)
-
-
-def table(figures):
-    print("\n| case | unit | Ottla | Kafka | Ottla : Kafka |\n|---|---|---|---|---|")
-    for (case, name, unit), values in figures.items():
-        if len(values) == 2:
-            ours, theirs = (statistics.median(values[kind]) for kind in ("ottla", "kafka"))
-            ratio = f"{ours / theirs:.2f}" if theirs else "-"
-            print(f"| {name}, {case} | {unit} | {ours:,.2f} | {theirs:,.2f} | {ratio} |")
 
 
 def main():
@@ -138,7 +129,7 @@ def main():
         # The load first, or its clients complain that they have lost their servers.
         for started in reversed(running):
             started.stop()
-        table(figures)
+        print_comparison(figures)
 
 
 main()

@@ -8,8 +8,8 @@ usage: compare_zookeeper.py --coordinator PATH --load PATH [--rounds N] [--secon
 tests/compat/zookeeper/zookeeper starts both with the same zoo.cfg: ZooKeeper's sample with maxClientCnxns=0, since all
 clients connect from one address. ZooKeeper has a heap of 1 GB (-Xmx1000m, as its zkServer.sh sets it). `zookeeper-load`
 is the load for both. Each round runs every part on new servers, Ottla first in even rounds and ZooKeeper first in odd
-ones. The table has the medians of all rounds and their ratio; measurements with many attempts, such as failovers, have
-percentiles over all attempts. Each round also prints how long an `fdatasync` of 4 KiB takes.
+ones. The table has the medians of all rounds with their range; for failovers and snapshots, those of all
+attempts. Each round also prints how long an `fdatasync` of 4 KiB takes.
 
 parts: throughput   requests a second and latency; watch events to 1,000 sessions; memory after that
        failover     SIGKILL of the leader until writes succeed again
@@ -24,16 +24,19 @@ import glob
 import json
 import os
 import resource
-import statistics
 import subprocess
 import sys
 import tempfile
 import time
 
+from figures import print_comparison
+
 HERE = os.path.dirname(os.path.abspath(__file__))
 RUNNER = os.path.join(HERE, "..", "compat", "zookeeper", "zookeeper")
 KINDS = ["ottla", "zookeeper"]
 WORKS = ["create", "set", "get", "mixed"]
+# Of each kind of work on new servers, so that ZooKeeper's code is compiled.
+FIRST_WARM_UP_SECONDS = 10
 
 
 class Servers:
@@ -119,6 +122,8 @@ def fdatasync_ms(folder):
 
 
 def throughput(servers, arguments, put):
+    for work in arguments.works:
+        servers.ask("run", "--work", work, "--sessions", 64, "--size", 100, "--warm-up", 0, "--seconds", FIRST_WARM_UP_SECONDS)
     for work in arguments.works:
         for sessions in arguments.sessions:
             for size in arguments.sizes:
@@ -215,20 +220,6 @@ def sessions(servers, arguments, put):
 
 PARTS = {"throughput": throughput, "failover": failover, "million": million, "sessions": sessions,
          "snapshots": snapshots}
-# Names of figures with percentiles over all attempts instead of the median of the rounds.
-EVERY_TRY_COUNTS = ("SIGKILL of the leader", "slowest request in about")
-
-
-def rows(figures):
-    """The rows of the table: name, unit, and the value of each kind."""
-    for name, values in figures.items():
-        case, unit = name.split(" | ")
-        if not case.startswith(EVERY_TRY_COUNTS):
-            yield case, unit, {kind: statistics.median(v) for kind, v in values.items() if v}
-            continue
-        for share in (50, 99):
-            at = {kind: sorted(v)[min(len(v) * share // 100, len(v) - 1)] for kind, v in values.items() if v}
-            yield case, f"p{share} {unit}", at
 
 
 def earlier(path):
@@ -243,11 +234,7 @@ def earlier(path):
 def print_table(figures, flushes):
     for share, times in zip(("p50", "p99"), zip(*flushes)):
         print(f"fdatasync {share}: {min(times):.2f} to {max(times):.2f} ms")
-    print("\n| case | unit | Ottla | ZooKeeper | Ottla : ZooKeeper |\n|---|---|---|---|---|")
-    for case, unit, at in rows(figures):
-        shown = [f"{at[kind]:,.2f}" if kind in at else "" for kind in KINDS]
-        ratio = f"{at['ottla'] / at['zookeeper']:.2f}" if len(at) == 2 and at["zookeeper"] else ""
-        print(f"| {case} | {unit} | {shown[0]} | {shown[1]} | {ratio} |")
+    print_comparison({tuple(name.split(" | ")): values for name, values in figures.items()}, "ZooKeeper")
 
 
 def main():

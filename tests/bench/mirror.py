@@ -29,6 +29,7 @@ import time
 
 from confluent_kafka import Consumer, Producer, TopicPartition
 
+from figures import spread
 from servers import Failed, until
 from servers.mirrors import KAFKA, TIMEOUT_S, Kafka, Ottla
 
@@ -256,9 +257,9 @@ def main():
             except Failed as failed:
                 print(f"FAILED {name}: {failed}", flush=True)
                 failures += 1
-    print("\n| | median | lowest | highest |\n|---|--:|--:|--:|")
+    print("\n| case | result |\n|---|---|")
     for name, values in bench.results.items():
-        print(f"| {name} | {statistics.median(values):,.2f} | {min(values):,.2f} | {max(values):,.2f} |")
+        print(f"| {name} | {spread(values)} |")
     return failures > 0
 
 

@@ -8,7 +8,7 @@ In all cases, deleted topics are removed at once, and groups start without the i
 Kafka and an Ottla of each durability run from the beginning to the end. The load is one Java process (`PerfTools.java`).
 Each measurement gets a new topic of 6 partitions, which is first filled (for a producer, with a quarter of the records)
 and synced. Two warm-up rounds give Java time to compile Kafka and the load. Then each round runs every case on Ottla and
-on Kafka, in an order that changes from round to round. The table has the medians.
+on Kafka, in an order that changes from round to round. The table has the medians, with their range.
 """
 
 import argparse
@@ -24,6 +24,7 @@ import time
 from typing import NamedTuple
 
 from chart import ratio_chart
+from figures import spread
 from single_broker import SingleBroker, fdatasync_ms
 
 HERE = os.path.dirname(os.path.abspath(__file__))
@@ -132,7 +133,7 @@ def parsed():
     parser.add_argument("--only", nargs="+", default=[], metavar="WORD",
                         help="run only the cases whose name and settings contain all of these words")
     parser.add_argument("--config", nargs="+", default=[], metavar="KEY=VALUE", help="properties of Ottla's broker")
-    parser.add_argument("--chart", metavar="FILE", help="draw the throughputs as SVG, as in docs/performance.md")
+    parser.add_argument("--chart", metavar="FILE", help="draw the throughputs as SVG, as in docs/reference/performance.md")
     return parser.parse_args()
 
 
@@ -157,14 +158,10 @@ def print_table(figures):
     print("\n| case | settings | unit | Ottla | Kafka | Ottla : Kafka |\n" + "|---" * 6 + "|")
     for row, values in figures.items():
         ours, theirs = map(statistics.median, values)
-        cells = [f"{value:,.{0 if value >= 20 else 1}f}" for value in (ours, theirs)]
+        cells = list(map(spread, values))
         # Kafka's memory follows from the heap that it is given.
         ratio = f"{ours / theirs:.2f}" if theirs and row[2] != "MB" else ""
         print("| " + " | ".join([*row, *cells, ratio]) + " |")
-    for (name, settings, unit), values in figures.items():
-        if unit == "p99 µs":
-            ours, theirs = map(max, values)
-            print(f"\n{name}, {settings}: the worst round's p99 is {ours:,.0f} µs for Ottla, {theirs:,.0f} µs for Kafka")
 
 
 def main():

@@ -10,12 +10,12 @@ all its partitions have a leader. Memory is the broker's resident memory without
 import argparse
 import os
 import signal
-import statistics
 import subprocess
 import sys
 import tempfile
 import time
 
+from figures import spread
 from servers import Failed, until
 from servers.local import Servers
 from servers.ports import free_port
@@ -86,7 +86,7 @@ def main():
                 figures.setdefault(case, []).append(value)
     print("| case | unit | Ottla |\n|---|---|---|")
     for case, values in figures.items():
-        print(f"| {case} | {statistics.median(values):,.2f} |")
+        print(f"| {case} | {spread(values)} |")
 
 
 main()

@@ -24,6 +24,7 @@ import time
 
 from confluent_kafka import Producer
 
+from figures import spread
 from servers import until
 from servers.local import Servers
 from servers.ports import free_port
@@ -122,7 +123,7 @@ class Bench:
         return self.arguments.batches / took, cpu / self.arguments.batches * 1e6
 
     def validation(self):
-        print("| records | check | records/s | of that without | broker's µs per batch |\n|---|---|---|---|---|")
+        print("| records | check | 1,000 records/s | of that without | broker's µs per batch |\n|---|---|---|---|---|")
         for number, (kind, size, codec) in enumerate(CASES):
             topic, runs = f"bench-{number}", {level: [] for level in LEVELS}
             batch, count = self.batch_of(topic, kind, size, codec)
@@ -131,10 +132,11 @@ class Bench:
             for _ in range(self.arguments.rounds):
                 for level in random.sample(list(runs), len(runs)):
                     runs[level].append(self.produce(topic, batch, LEVELS[level]))
-            medians = {level: [statistics.median(column) for column in zip(*found)] for level, found in runs.items()}
-            for level, (rate, cpu_us) in medians.items():
-                share = rate / medians["off"][0]
-                print(f"| {kind}, {size} B, {codec} | {level} | {rate * count:,.0f} | {share:.0%} | {cpu_us:.1f} |", flush=True)
+            unchecked = statistics.median(rate for rate, _ in runs["off"])
+            for level, found in runs.items():
+                rates, cpu_us = zip(*found)
+                cells = spread([rate * count / 1000 for rate in rates]), f"{statistics.median(rates) / unchecked:.0%}", spread(cpu_us)
+                print(f"| {kind}, {size} B, {codec} | {level} | {' | '.join(cells)} |", flush=True)
 
     def schemas(self):
         count, before = self.arguments.schemas, self.dev.memory_mb()

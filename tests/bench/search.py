@@ -18,6 +18,7 @@ import threading
 import time
 from pathlib import Path
 
+from figures import spread
 from single_broker import PARTITIONS, SingleBroker
 
 RECORD_BYTES = 1000
@@ -82,10 +83,9 @@ class Bench:
         self.wait_for_index()
         choose = random.Random(2)
         reports = [self.search(f"key:order-{choose.randrange(self.records)}", 1) for _ in range(self.arguments.lookups)]
-        times = sorted(report["seconds"] * 1000 for report in reports)
+        times = [report["seconds"] * 1000 for report in reports]
         scanned = statistics.median(report["bytes_scanned"] for report in reports)
-        print(f"lookup with the index: median {statistics.median(times):.0f} ms, slowest {times[-1]:.0f} ms, "
-              f"{scanned / 1e6:.1f} MB scanned")
+        print(f"lookup with the index: {spread(times)} ms, {scanned / 1e6:.1f} MB scanned")
         log, index = self.bytes_of("log"), self.bytes_of("keyindex")
         print(f"index: {index / 1e6:.1f} MB, {100 * index / log:.2f} % of a log of {log / 1e9:.1f} GB", flush=True)
 
@@ -100,8 +100,8 @@ class Bench:
             before = self.server.cpu_seconds()
             reports = [self.search(f"{scope} {text}", 0) for _ in range(3)]
             cores = (self.server.cpu_seconds() - before) / sum(report["seconds"] for report in reports)
-            rate = statistics.median(report["offsets_searched"] / report["seconds"] for report in reports)
-            print(f"{name} ({text}): {rate / 1e6:.2f} million records/s, on {cores:.1f} cores of the broker", flush=True)
+            rate = spread([report["offsets_searched"] / report["seconds"] / 1e6 for report in reports])
+            print(f"{name} ({text}): {rate} million records/s, on {cores:.1f} cores of the broker", flush=True)
 
     def producers(self):
         def latency():

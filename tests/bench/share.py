@@ -4,38 +4,37 @@
 usage: share.py --ottla PATH --kafka tests/compat/java/kafka [--rounds N] [--records N] [--size BYTES]
                 [--members 1 10 100] [--only ottla|kafka]
 
-Each round starts a new server with its default configuration, and fills a topic of six partitions. Groups of
-KafkaShareConsumer with default settings (ShareLoad.java) then read it and accept every record; the first group only warms up.
+One broker of each kind runs from the beginning to the end, with its default configuration. Each round fills a new topic of six
+partitions on each, in turns. Groups of KafkaShareConsumer with default settings (ShareLoad.java) then read it and accept every
+record; the first group of a round warms up the clients. Two rounds that are not counted warm up the brokers.
 Ottla answers an acknowledgement when it is on disk, Kafka when it is in the page cache.
 """
 
 import argparse
 import collections
+import contextlib
 import os
-import statistics
 import subprocess
 import sys
 import time
 
+from figures import print_comparison
 from single_broker import SingleBroker, fdatasync_ms
 
 LOAD = os.path.join(os.path.dirname(os.path.abspath(__file__)), "ShareLoad.java")
 WARM_UP_MEMBERS = 4
+WARM_UP_ROUNDS = 2
 
 
-def measure(kind, arguments):
+def measure(server, topic, arguments):
     """For each number of members: records a second, and microseconds of CPU for each record."""
-    server = SingleBroker(kind, arguments)
-    try:
-        server.create_topic("jobs")
-        numbers = [arguments.records, arguments.size, WARM_UP_MEMBERS, *arguments.members]
-        command = [arguments.kafka, "source", LOAD, server.bootstrap, "jobs", *map(str, numbers)]
-        with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env={"KAFKA_HEAP_OPTS": "-Xmx1G", **os.environ}) as load:
-            marks = [(time.monotonic(), server.cpu_seconds()) for line in load.stdout if line.strip() in ("begin", "end")]
-        if load.returncode != 0:
-            sys.exit(f"{kind}: the load has failed with status {load.returncode}")
-    finally:
-        server.stop()
+    server.create_topic(topic)
+    numbers = [arguments.records, arguments.size, WARM_UP_MEMBERS, *arguments.members]
+    command = [arguments.kafka, "source", LOAD, server.bootstrap, topic, *map(str, numbers)]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env={"KAFKA_HEAP_OPTS": "-Xmx1G", **os.environ}) as load:
+        marks = [(time.monotonic(), server.cpu_seconds()) for line in load.stdout if line.strip() in ("begin", "end")]
+    if load.returncode != 0:
+        sys.exit(f"{server.kind}: the load has failed with status {load.returncode}")
     return [(arguments.records / (end[0] - begin[0]), (end[1] - begin[1]) * 1e6 / arguments.records)
             for begin, end in zip(marks[2::2], marks[3::2])]
 
@@ -51,19 +50,22 @@ def main():
     parser.add_argument("--only", choices=["ottla", "kafka"], help="measure only one of them")
     arguments = parser.parse_args()
     figures = collections.defaultdict(lambda: collections.defaultdict(list))
-    for number in range(arguments.rounds):
-        p50, p99 = fdatasync_ms()
-        print(f"round {number + 1}: fdatasync p50 {p50:.2f} ms, p99 {p99:.2f} ms, load {os.getloadavg()[0]:.1f}", flush=True)
-        order = ["ottla", "kafka"] if number % 2 == 0 else ["kafka", "ottla"]
-        for kind in [kind for kind in order if arguments.only in (None, kind)]:
-            for members, (rate, cpu) in zip(arguments.members, measure(kind, arguments)):
-                figures[members, "records a second"][kind].append(rate)
-                figures[members, "µs of CPU for each record"][kind].append(cpu)
-    print("\n| members | figure | Ottla | Kafka | Ottla : Kafka |\n|---|---|---|---|---|")
-    for (members, name), values in figures.items():
-        ours, theirs = (statistics.median(values[kind]) if values[kind] else None for kind in ("ottla", "kafka"))
-        texts = ["-" if value is None else f"{value:,.{0 if value >= 1000 else 2}f}" for value in (ours, theirs)]
-        print(f"| {members} | {name} | {texts[0]} | {texts[1]} | {f'{ours / theirs:.2f}' if ours and theirs else '-'} |")
+    with contextlib.ExitStack() as running:
+        servers = []
+        for kind in [arguments.only] if arguments.only else ["ottla", "kafka"]:
+            servers.append(SingleBroker(kind, arguments))
+            running.callback(servers[-1].stop)
+        for number in range(WARM_UP_ROUNDS + arguments.rounds):
+            p50, p99 = fdatasync_ms()
+            print(f"round {number + 1}: fdatasync p50 {p50:.2f} ms, p99 {p99:.2f} ms, load {os.getloadavg()[0]:.1f}", flush=True)
+            for server in servers if number % 2 == 0 else reversed(servers):
+                for members, (rate, cpu) in zip(arguments.members, measure(server, f"jobs-{number}", arguments)):
+                    case = f"{members} member{'s' * (members > 1)}"
+                    print(f"  {case}: {server.kind} {rate:,.0f} records/s, {cpu:.2f} µs each", flush=True)
+                    if number >= WARM_UP_ROUNDS:
+                        figures[case, "1,000 records/s"][server.kind].append(rate / 1000)
+                        figures[case, "broker CPU, µs per record"][server.kind].append(cpu)
+    print_comparison(figures)
 
 
 main()

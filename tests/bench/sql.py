@@ -9,13 +9,13 @@ import collections
 import csv
 import json
 import re
-import statistics
 import subprocess
 import sys
 import tempfile
 import time
 from pathlib import Path
 
+from figures import spread
 from single_broker import SingleBroker
 
 RECORD_BYTES, COUNTRIES = 200, ["de", "fr", "jp", "pt", "us"]
@@ -58,10 +58,6 @@ def aggregate(command, topic, thousands):
         if {row["country"]: int(row["total"]) for row in csv.DictReader(output)} != sums:
             sys.exit("the sums are wrong")
     return result
-
-
-def spread(values):
-    return f"{statistics.median(values):.1f} ({min(values):.1f} to {max(values):.1f})"
 
 
 def main():

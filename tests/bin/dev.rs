@@ -23,7 +23,7 @@ enum Task {
     Verify,
     /// Apply clippy's automatic fixes and format the code
     Fix,
-    /// Write the generated pages: docs/configuration.md and docs/cli.md
+    /// Write the generated pages: configuration.md and cli.md in docs/reference
     Docs,
     /// Start a development cluster. All flags go to `ottla dev`
     #[command(trailing_var_arg = true, allow_hyphen_values = true, disable_help_flag = true)]
@@ -129,7 +129,7 @@ fn write_docs() -> anyhow::Result<()> {
     cargo("build --quiet")?;
     let commands = cli_reference::page(&std::env::current_exe()?.with_file_name("ottla"))?;
     for (page, text) in [("configuration.md", reference::page()), ("cli.md", commands)] {
-        let path = root().join("docs").join(page);
+        let path = root().join("docs/reference").join(page);
         std::fs::write(&path, text).with_context(|| format!("write {}", path.display()))?;
     }
     Ok(())

@@ -11,5 +11,6 @@ mod profiles;
 mod readme;
 mod records;
 mod schemas;
+mod scripts;
 mod secure;
 mod servers;

@@ -2,6 +2,8 @@
 
 mod bootstrap;
 mod coordination_client;
+mod handover;
 mod kafka_client;
+mod pipelining;
 mod search;
 mod share_fetch;

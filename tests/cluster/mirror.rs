@@ -9,5 +9,6 @@ mod queues;
 mod rights;
 mod stops;
 mod stored;
+mod tiered;
 mod trash;
 mod verdicts;

@@ -4,6 +4,7 @@ const { spawn, spawnSync } = require("node:child_process");
 const { once } = require("node:events");
 const fs = require("node:fs");
 const http = require("node:http");
+const net = require("node:net");
 const os = require("node:os");
 const path = require("node:path");
 const readline = require("node:readline");
@@ -62,6 +63,14 @@ async function startDev(...flags) {
   dev.flags = dev.command_config ? ["--command-config", dev.command_config] : ["-b", dev.address];
   dev.ottla = (words, input) => run("ottla", [...dev.flags, ...words], input);
   return dev;
+}
+
+async function freePort() {
+  const probe = net.createServer().listen(0, "127.0.0.1");
+  await once(probe, "listening");
+  const { port } = probe.address();
+  await once(probe.close(), "close");
+  return port;
 }
 
 const startConsole = (...flags) => server("console", "--listen", "127.0.0.1:0", ...flags);
@@ -154,5 +163,5 @@ const avro = (...fields) => JSON.stringify({ type: "record", name: "Order", fiel
 
 module.exports = {
   assert, avro, background, checkFit, checkQuality, cleanUp, file, openPage, request, run, scratch, start,
-  startConsole, startDev, stop, until, untilShown,
+  freePort, startConsole, startDev, stop, until, untilShown,
 };

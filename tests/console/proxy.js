@@ -1,32 +1,9 @@
-// The console behind nginx, under a path, with the lines that docs/console.md gives.
-const { spawnSync } = require("node:child_process");
-const { once } = require("node:events");
-const fs = require("node:fs");
-const net = require("node:net");
-const path = require("node:path");
+// The console behind nginx, under a path, with the lines that docs/operate/console.md gives.
 const { after, test } = require("node:test");
-const { assert, cleanUp, file, openPage, request, scratch, start, startDev, until } = require("./harness");
-
-const NGINX = ["nginx", "/usr/sbin/nginx"].find((program) => !spawnSync(program, ["-v"]).error);
-const DOCUMENTED = fs.readFileSync(path.join(__dirname, "../../docs/console.md"), "utf8").match(/```nginx\n([^`]*)```/)[1];
+const { assert, cleanUp, openPage, startDev } = require("./harness");
+const { NGINX, startProxy } = require("./nginx");
 
 after(cleanUp);
-
-// `upstream` takes the place of the console's usual address. Returns the proxy's URL.
-async function startProxy(upstream) {
-  const probe = net.createServer().listen(0, "127.0.0.1");
-  await once(probe, "listening");
-  const address = `127.0.0.1:${probe.address().port}`;
-  await once(probe.close(), "close");
-  const folders = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"].map((name) => `${name}_temp_path ${scratch}/${name};`);
-  const config = file(`nginx-${address}.conf`, `
-    daemon off; master_process off; pid ${scratch}/nginx-${address}.pid; events {}
-    http { access_log off; ${folders.join(" ")}
-      server { listen ${address}; ${DOCUMENTED.replace("http://127.0.0.1:9080", upstream)} } }`);
-  start(NGINX, ["-e", "stderr", "-p", scratch, "-c", config]);
-  await until(async () => (await request(`http://${address}/kafka/health`)).status === 200);
-  return `http://${address}`;
-}
 
 for (const [how, suffix] of [["leaves the prefix on", ""], ["strips the prefix", "/"]]) {
   test(`a proxy that ${how}`, { skip: !NGINX && "no nginx" }, async () => {

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Tests the console in Chromium, with Playwright and axe-core.
-# usage: run.sh FOLDER [pages|tasks|records|safety|login|proxy|kafka]...
+# usage: run.sh FOLDER [pages|tasks|records|safety|login|proxy|sso|kafka|connect]...
+#        run.sh FOLDER keycloak           sso with Keycloak, which needs a JDK (17 or later) with mvn
 #        run.sh FOLDER screenshots DIR    every page of `ottla dev --demo`, at three widths and in both themes
 # Needs chromium on the PATH (or $CHROMIUM), and node and npm, which downloads the rest into $SUITES_DIR.
 set -euo pipefail
@@ -18,7 +19,15 @@ if ! cmp -s "$here/package.json" "$work/installed"; then
 fi
 export CHROMIUM NODE_PATH=$work/node_modules PATH=$binaries:$PATH OTTLA_COMMAND_CONFIG=
 [ "${1:-}" != screenshots ] || exec node "$here/screenshots.js" "${@:2}"
-[ $# -gt 0 ] || set -- pages tasks records safety login proxy kafka
+if [ "${1:-}" = keycloak ]; then
+    command -v mvn >/dev/null || { echo "skipped: no mvn on the PATH"; exit 77; }
+    version=26.7.3
+    export KEYCLOAK_ARCHIVE=$SUITES_DIR/keycloak/keycloak-quarkus-dist-$version.tar.gz
+    [ -f "$KEYCLOAK_ARCHIVE" ] || mvn -q -B dependency:copy -DoutputDirectory="$SUITES_DIR/keycloak" \
+        -Dartifact="org.keycloak:keycloak-quarkus-dist:$version:tar.gz"
+    set -- sso
+fi
+[ $# -gt 0 ] || set -- pages tasks records safety login proxy sso kafka connect
 status=0
 for part in "$@"; do node --test-reporter=spec "$here/$part.js" || status=1; done
 exit $status

@@ -147,6 +147,7 @@ test("markup stays text, wherever it comes from", async () => {
   background(...dev.flags, ...client, "consume", "markup", "--group", MARKUP, "--from-beginning");
   dev.ottla(["schemas", "register", MARKUP, "-"], avro({ name: "id", type: "long", doc: MARKUP }));
   dev.ottla(["users", "set", MARKUP, "--generate"]);
+  dev.ottla(["roles", "create", "markup", `User:${MARKUP}`, `Group:${MARKUP}`]);
   dev.ottla(["acls", "add", MARKUP, "--operation", "read", "--group", MARKUP]);
   dev.ottla(["quotas", "set", "--client-id", MARKUP, "producer_byte_rate=100000000"]);
   const znode = `/${MARKUP.replaceAll("/", "")}`;
@@ -163,7 +164,7 @@ test("markup stays text, wherever it comes from", async () => {
     "/", "/topics/markup", "/topics/markup?q=injected", `/topics/markup?q=${encodeURIComponent('"<img"')}`,
     "/topics/markup/0/0", "/topics/markup/0/1?q=img", "/topics/markup/clients", "/groups", `/groups/${encoded}`,
     `/groups/${encoded}/members`, `/why/group/${encoded}`, `/why/client/${encoded}`, "/schemas", `/schemas/${encoded}`,
-    "/transactions", `/transactions/${encoded}`, "/users", "/acls", "/quotas", "/coordinators/tree", "/goto?q=img",
+    "/transactions", `/transactions/${encoded}`, "/users", "/roles", "/acls", "/quotas", "/coordinators/tree", "/goto?q=img",
     `/coordinators/tree?path=${encodeURIComponent(znode)}`, `/topics?q=${encoded}`, `/change/delete-group?group=${encoded}`,
     `/change/create-topic?name=${encoded}`, "/change/produce?topic=markup&from_partition=0&from_offset=1",
   ]) {

@@ -12,6 +12,7 @@ without.
 
 import contextlib
 import glob
+import itertools
 import json
 import os
 import re
@@ -41,7 +42,7 @@ class WatchedCluster(Cluster):
 
     def broker_settings(self, node):
         return {**super().broker_settings(node), "http.listen": self.network.address("broker", node, HTTP_PORT),
-                "offsets.topic.num.partitions": 3}
+                "offsets.topic.num.partitions": 3, "bucket.url": self.bucket, "bucket.backup.password": "of a test"}
 
     def client(self, *command, text=""):
         subprocess.run([f"{self.binaries}/ottla", *command, "-b", self.bootstrap(), *self.login], input=text,
@@ -89,6 +90,10 @@ class Prometheus:
     def firing(self):
         return {alert["labels"]["alertname"] for alert in self.get("alerts")["alerts"] if alert["state"] == "firing"}
 
+    def failed_scrapes(self):
+        targets = self.get("targets")["activeTargets"]
+        return [f"{it['scrapePool']} {it['scrapeUrl']}: {it['lastError']}" for it in targets if it["health"] != "up"]
+
     def stop(self):
         self.process.kill()
         self.process.wait()
@@ -127,6 +132,14 @@ def check_dashboards(prometheus, cause_error):
 
 
 # Each fault is in force at its `yield`, which names the alerts that must fire, and is over when it returns.
+
+class Repeated(set):
+    """The alerts of a fault that wears off, so that `cause` is called until they fire."""
+
+    def __init__(self, alerts, cause):
+        super().__init__(alerts)
+        self.cause = cause
+
 
 def stalled_group(cluster):
     cluster.client("produce", "orders", text="unread\n")
@@ -201,12 +214,14 @@ def hung_disk(cluster):
 
 
 def full_disk(cluster):
-    ballast = os.path.join(cluster.disks["broker", 1].mount_point, "ballast")
-    power_cut.fill(ballast)
-    # More than the file system may still find.
-    cluster.client("produce", "scratch", text=("x" * 100_000 + "\n") * 50)
-    yield {"OttlaDiskFull"}
-    os.remove(ballast)
+    def overflow():
+        power_cut.fill(os.path.join(ballast, str(next(numbers))))
+        cluster.client("produce", "scratch", text=("x" * 100_000 + "\n") * 10)
+
+    numbers = itertools.count()
+    with tempfile.TemporaryDirectory(dir=cluster.disks["broker", 1].mount_point) as ballast:
+        # On a full disk, the broker gives back the space of its journal, and records fit again.
+        yield Repeated({"OttlaDiskFull"}, overflow)
 
 
 def filling_disk(cluster):
@@ -248,6 +263,8 @@ def recreated_source_topic(cluster):
     cluster.at_source("topics", "create", "copied", "-p", "1")
     yield {"OttlaMirrorStopped"}
     cluster.client("mirror", "recopy", "old", "--yes")
+    # The fault lasts until the mirror has made a new copy.
+    until(lambda: cluster.ottla("topics", "describe", "copied"), "the topic is copied again")
 
 
 def dead_source(cluster):
@@ -256,9 +273,16 @@ def dead_source(cluster):
     cluster.source.start()
 
 
+def lost_bucket(cluster):
+    os.rename(cluster.bucket, f"{cluster.bucket}-away")
+    cluster.client("produce", "scratch", text="not backed up\n")
+    yield {"OttlaBucketFailing", "OttlaBackupOld"}
+    os.rename(f"{cluster.bucket}-away", cluster.bucket)
+
+
 FAULTS = [stalled_group, dead_broker, unclean_election, no_majority, dead_coordinator, stalled_coordinator, slow_disk,
           hung_disk, full_disk, filling_disk, few_files, expiring_certificate, throttled_mirror, recreated_source_topic,
-          dead_source]
+          dead_source, lost_bucket]
 
 
 def start_cluster(binaries, base, stack):
@@ -269,6 +293,8 @@ def start_cluster(binaries, base, stack):
         os.mkdir(folder)
         disks["broker", node] = power_cut.Disk(folder, DISK_SIZE)
         stack.callback(disks["broker", node].close)
+    WatchedCluster.bucket = os.path.join(base, "bucket")
+    os.mkdir(WatchedCluster.bucket)
     cluster = WatchedCluster(binaries, base, network.Loopback(), disks, is_secure=True)
     stack.callback(cluster.stop)
     cluster.start()
@@ -288,11 +314,16 @@ def start_cluster(binaries, base, stack):
 
 
 def fire_all(cluster, prometheus):
+    def fire(expected):
+        if isinstance(expected, Repeated):
+            expected.cause()
+        return expected <= prometheus.firing()
+
     fired = set()
     for fault in FAULTS:
         with contextlib.closing(fault(cluster)) as stages:
             for expected in stages:
-                until(lambda: expected <= prometheus.firing(), f"{sorted(expected)} fire", pause_s=0.3)
+                until(lambda: fire(expected), f"{sorted(expected)} fire", pause_s=0.3)
                 fired |= expected
         until(lambda: prometheus.scrapes_all() and not prometheus.firing(), f"no alert fires after {fault.__name__}",
               pause_s=0.3)
@@ -332,7 +363,8 @@ def main():
             until(lambda: not prometheus.firing(), "no alert fires in a healthy cluster")
             fired = fire_all(cluster, prometheus)
         except Failed as failed:
-            raise Failed(f"{failed}; firing: {sorted(prometheus.firing())}; {cluster.ended()}") from None
+            raise Failed(f"{failed}; firing: {sorted(prometheus.firing())}; "
+                         f"failed scrapes: {prometheus.failed_scrapes()}; {cluster.ended()}") from None
     print(f"alerts: {fired} passed, 0 failed")
 
 

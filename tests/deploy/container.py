@@ -1,11 +1,13 @@
 #!/usr/bin/env -S sh -c 'exec "${0%/*}/../harness/python" "$0" "$@"'
-"""Runs the image's entry point as compose files and Testcontainers would. usage: container.py FOLDER [CHECK…]
+"""Runs the image's entry point as compose files and Testcontainers would. usage: container.py FOLDER [--all] [CHECK…]
 
-FOLDER has `ottla`. The variables are in environments.ini, and engine.py stands in for a container engine. Needs root,
+FOLDER has `ottla`. With --all, the image is a minimal Debian instead of this machine's /usr, and all checks run.
+The variables are in environments.ini, and engine.py stands in for a container engine. Needs root,
 iproute2, util-linux, openssl and Java's keytool; exits with 77 if it cannot create namespaces.
 """
 
 import configparser
+import functools
 import logging
 import os
 import re
@@ -23,6 +25,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from kazoo.client import KazooClient
 
 from engine import DEPLOY, TIMEOUT_S, Engine
+from kafka_modules import HOST_PORT, MODULES
 from servers import until
 
 SKIPPED = 77
@@ -35,6 +38,8 @@ FILES.optionxform = str
 FILES.read(Path(__file__).with_name("environments.ini"))
 
 CHECKS = {}
+# The names of those that run only with --all.
+LONG = set()
 
 
 def check(function):
@@ -235,7 +240,7 @@ def zookeeper(engine):
     for session in sessions:
         session.stop()
     assert OPEN in members["zoo1"].log()
-    output(members["zoo2"].exec("zkServer.sh", "status"))
+    assert output(members["zoo2"].exec("zkServer.sh", "status")) in ("Mode: leader\n", "Mode: follower\n")
     assert members["zoo1"].stop() == 0
 
 
@@ -250,20 +255,111 @@ def zookeeper_with_a_file(engine):
     session.stop()
 
 
+def as_testcontainers(name, engine):
+    module = MODULES[name]
+    broker = engine.create("kafka", module.environment(), module.command(), f"{HOST_PORT}:{module.port}").start()
+    if module.writes_inside:
+        output(broker.exec("sh", "-c", 'echo "$1" >"$0"', module.path, module.script()))
+    else:
+        broker.write(module.path, module.script())
+    if module.ready:
+        broker.until_logged(module.ready)
+    else:
+        until(lambda: is_listening(broker, module.port), "the broker listens", TIMEOUT_S)
+        output(broker.exec("nc", "-vz", "-w", "1", "localhost", str(module.port)))
+    from_host(f"localhost:{HOST_PORT}")
+
+
+for module_name in MODULES:
+    CHECKS[f"testcontainers_{module_name}"] = functools.partial(as_testcontainers, module_name)
+LONG.update(f"testcontainers_{name}" for name in MODULES if name not in ("java", "go", "python"))
+
+
 @check
-def testcontainers(engine):
-    """Its command waits for a script, which it copies in when it knows the published port."""
-    script, confluent = "/tmp/testcontainers_start.sh", "/etc/confluent/docker"
-    # The module for Go edits Confluent's scripts, and calls them one by one.
-    of_go = f"source {confluent}/bash-config\necho false >>{confluent}/configure\n{confluent}/configure\n{confluent}/launch"
-    for run in ("/etc/kafka/docker/run", f"{confluent}/run", of_go):
-        waiting = ["sh", "-c", f"while [ ! -f {script} ]; do sleep 0.1; done; {script}"]
-        broker = create(engine, "testcontainers", waiting)["kafka"].start()
-        advertised = "PLAINTEXT://localhost:15001,BROKER://kafka:9093"
-        broker.write(script, f"#!/bin/bash\nexport KAFKA_ADVERTISED_LISTENERS={advertised}\n{run}\n")
+def init_containers(engine):
+    """They start before the broker, and wait for it."""
+    containers, other = create(engine, "sentry"), engine.create("other")
+    assert "not ready after 1 s" in other.exec("cub", "kafka-ready", "-b", "kafka:9092", "1", "1").stderr
+    topics = "/usr/bin/kafka-topics --bootstrap-server kafka:9092 --create --if-not-exists -topic"
+    scripts = [f"{topics} early", "cub zk-ready zookeeper:2181 120", "cub kafka-ready -z zookeeper:2181 1 120",
+               "cub kafka-ready -b kafka:9092 1 120 && /bin/kafka-topics --bootstrap-server kafka:9092 -list"]
+    waiting = [engine.create(f"init{n}", command=["bash", "-c", script]).start() for n, script in enumerate(scripts)]
+    waiting[0].until_logged("Waiting for a broker")
+    start(containers)
+    assert [each.process.wait(TIMEOUT_S) for each in waiting] == [0] * len(scripts)
+    assert "Created topic early." in waiting[0].log()
+    assert "1 of 2 brokers" in other.exec("cub", "kafka-ready", "-b", "kafka:9092", "2", "5").stderr
+    assert output(other.exec("zookeeper-shell", "zookeeper:2181", "ls", "/brokers/topics")).endswith("\n[early]\n")
+    # Its list of four-letter words has only ruok.
+    assert output(containers["zookeeper"].exec("zkServer.sh", "status")) == "Mode: standalone\n"
+    assert "brokers" in output(containers["zookeeper"].exec("zkCli.sh", "ls", "/"))
+    assert "brokers" in output(other.exec("zkCli.sh", "-server", "zookeeper:2181", "ls", "/"))
+
+
+@check
+def brokers_without_ids(engine):
+    variables = FILES["bitnami-zookeeper/kafka"]
+    brokers = [engine.create(name, variables) for name in ("one", "two", "stopped")]
+    member = engine.create("zookeeper", FILES["bitnami-zookeeper/zookeeper"])
+    for broker in brokers:
+        broker.start()
+    stopped = brokers.pop()
+    stopped.until_logged("waiting for a broker ID")
+    assert stopped.stop() == 0
+    member.start()
+
+    def id_of(broker):
         broker.until_logged(READY)
-        from_host("localhost:15001")
-        engine.remove_all()
+        return int(re.search(r"\[KafkaServer id=(\d+)\] started", broker.log())[1])
+
+    ids = [id_of(broker) for broker in brokers]
+    assert len(set(ids)) == 2 and min(ids) > 1000, ids
+    output(member.exec("ottla", "topics", "create", "both", "--replication-factor", "2", "-b", "one:9092"))
+    assert brokers[0].stop() == 0
+    assert id_of(brokers[0].start()) == ids[0]
+
+
+@check
+def init_scripts(engine):
+    broker = create(engine, "bitnami-kraft")["kafka"]
+    broker.write("/docker-entrypoint-initdb.d/1.sh", "exit 3\n")
+    refused(broker, "1.sh has failed")
+    topics = "kafka-topics.sh --bootstrap-server localhost:9092 --create --topic first"
+    broker.write("/docker-entrypoint-initdb.d/1.sh", f"echo ran >>/tmp/runs\n{topics} &\n")
+    broker.write("/docker-entrypoint-initdb.d/notes.txt", "")
+    broker.start().until_logged("Created topic first.")
+    assert "ignoring /docker-entrypoint-initdb.d/notes.txt" in broker.log() and broker.stop() == 0
+    broker.start().until_logged(READY)
+    assert broker.path("/tmp/runs").read_text() == "ran\n"
+
+
+@check
+def status_of_members(engine):
+    members = list(create(engine, "zookeeper", ZOO_CFG_EXTRA="peerPort=2888 leaderPort=3888").values())
+    members[0].start().until_logged("listens on")
+    assert "ignoring leaderPort, peerPort" in members[0].log()
+    alone = members[0].exec("zkServer.sh", "status")
+    assert alone.returncode == 1 and "not currently serving" in alone.stderr, alone
+    for member in members[1:]:
+        member.start()
+    until(lambda: "Mode: " in members[0].exec("zkServer.sh", "status").stdout, "the ensemble serves", TIMEOUT_S)
+    for member in members[1:]:
+        member.stop()
+    until(lambda: members[0].exec("zkServer.sh", "status").returncode == 1, "the last member fails the check", TIMEOUT_S)
+    single = engine.create("single", {"ZOO_PORT_NUMBER": "2182"}).start()
+    single.until_logged("listens on")
+    until(lambda: single.exec("zkServer.sh", "status").returncode == 0, "a member serves at another port", TIMEOUT_S)
+
+
+@check
+def programs_for_health_checks(engine):
+    broker = up(engine, "bitnami-kraft")["kafka"]
+    output(broker.exec("nc", "-z", "localhost", "9092"))
+    output(broker.exec("bash", "-c", "</dev/tcp/localhost/9092"))
+    assert "libgssapi_krb5.so.2" in output(broker.exec("ldconfig", "-p"))
+
+
+LONG.update(["brokers_without_ids", "programs_for_health_checks"])
 
 
 @check
@@ -304,11 +400,12 @@ def our_compose_file(engine):
     from_host("localhost:9092")
     for host in ("localhost", "ottla"):
         until(lambda: page(8081, "/subjects", host) == "[]", f"the registry answers as {host}", TIMEOUT_S)
+    output(broker.exec("cub", "sr-ready", "ottla", "8081", "60"))
 
 
 @check
 def console_as_in_the_docs(engine):
-    text = (DEPLOY.parents[1] / "docs/containers.md").read_text()
+    text = (DEPLOY.parents[1] / "docs/operate/containers.md").read_text()
     broker = engine.create("kafka", dict(re.findall(r"^ +((?:KAFKA|OTTLA)_\w+): (.*)$", text, re.M))).start()
     broker.until_logged(READY)
     output(broker.exec("ottla", "topics", "create", "greetings"))
@@ -316,10 +413,10 @@ def console_as_in_the_docs(engine):
     until(lambda: "greetings" in (page(9080, "/topics") or ""), "the console shows the topic", TIMEOUT_S)
 
 
-def run_checks(folder, binaries, names):
+def run_checks(folder, base, binaries, names):
     logging.disable()
     os.umask(0o022)
-    engine, failed = Engine(folder, os.path.realpath(os.path.join(binaries, "ottla"))), 0
+    engine, failed = Engine(folder, os.path.realpath(os.path.join(binaries, "ottla")), base), 0
     for name in names:
         try:
             CHECKS[name](engine)
@@ -340,14 +437,18 @@ def main():
     if len(sys.argv) < 2:
         sys.exit(__doc__)
     if sys.argv[1] == "--inside" and os.getpid() == 1:
-        run_checks(sys.argv[2], sys.argv[3], sys.argv[4:] or list(CHECKS))
+        folder, base, binaries, *names = sys.argv[2:]
+        run_checks(folder, base, binaries, names or [name for name in CHECKS if base or name not in LONG])
     # If the first process of the namespace ends, all containers do.
     unshare = ["unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]
     if subprocess.run(["sh", "-c", '"$@" ip link add name br0 type bridge', "sh", *unshare], capture_output=True).returncode:
         print("skipped: cannot create namespaces and a bridge; this needs root and iproute2")
         sys.exit(SKIPPED)
+    words, base = [word for word in sys.argv[1:] if word != "--all"], ""
+    if "--all" in sys.argv:
+        base = subprocess.check_output([Path(__file__).with_name("minimal-root")], text=True).strip()
     with tempfile.TemporaryDirectory() as folder:
-        sys.exit(subprocess.run([*unshare, sys.executable, __file__, "--inside", folder, *sys.argv[1:]]).returncode)
+        sys.exit(subprocess.run([*unshare, sys.executable, __file__, "--inside", folder, base, *words]).returncode)
 
 
 main()

@@ -1,7 +1,7 @@
 """As much of a container engine as container.py needs, made of Linux namespaces.
 
-The image is this machine's /usr, read-only, with `ottla` and what deploy/container/prepare-image adds; user, working
-folder and entry point are the Containerfile's. Each container has its own root, processes, host name and address on a
+The image is the folder `base`, or else this machine's /usr, with `ottla` and what deploy/container/prepare-image adds in
+an overlay; user, working folder and entry point are the Containerfile's. Each container has its own root, processes, host name and address on a
 bridge. The calling process is the host. It must have a network and mounts of its own, so nothing reaches another machine.
 """
 
@@ -28,8 +28,6 @@ set -e
 root=$1 ottla=$2 user=$4 folder=$5
 echo "$3" >/proc/sys/kernel/hostname
 shift 5
-mount --bind -o ro /usr "$root/usr"
-mount --bind "$root/.local" "$root/usr/local"
 mount --bind -o ro "$ottla" "$root/usr/local/bin/ottla"
 for device in null urandom; do mount --bind /dev/$device "$root/dev/$device"; done
 mount -t proc proc "$root/proc"
@@ -41,29 +39,48 @@ def ip(line):
     subprocess.run(["ip", *line.split()], check=True, capture_output=True)
 
 
+def mount_usr(root, *lower):
+    """Mounts the /usr of a root. Its changes go to the folder beside it that this returns."""
+    upper, work = Path(f"{root}.usr/upper"), Path(f"{root}.usr/work")
+    upper.mkdir(parents=True)
+    work.mkdir()
+    options = f"lowerdir={':'.join(map(str, lower))},upperdir={upper},workdir={work}"
+    subprocess.run(["mount", "-t", "overlay", "-o", options, "overlay", root / "usr"], check=True)
+    return upper
+
+
 def instruction(name):
     """The argument of the last such instruction in the Containerfile."""
     return re.findall(rf"^{name} (.*)$", (DEPLOY / "Containerfile").read_text(), re.M)[-1]
 
 
 class Engine:
-    def __init__(self, folder, ottla):
+    def __init__(self, folder, ottla, base=None):
         self.folder, self.ottla, self.containers, self.count = Path(folder), ottla, [], 0
         for place in (folder, "/run"):
             subprocess.run(["mount", "-t", "tmpfs", "-o", "mode=755", "tmpfs", place], check=True)
         for line in ("link set lo up", "link add name br0 type bridge", "address add 192.0.2.1/24 dev br0", "link set br0 up"):
             ip(line)
         self.image = self.folder / "image"
-        for name in ("usr", ".local/bin", "dev", "proc", "etc", "tmp"):
+        for name in ("usr", "dev", "proc", "etc", "tmp"):
             (self.image / name).mkdir(parents=True)
         (self.image / "tmp").chmod(0o1777)
         for name in ("bin", "sbin", "lib", "lib64"):
             (self.image / name).symlink_to(f"usr/{name}")
-        for name in (".local/bin/ottla", "dev/null", "dev/urandom"):
+        if base:
+            subprocess.run(["cp", "-a", f"{base}/etc", self.image], check=True)
+        usr = f"{base or ''}/usr"
+        # A layer that hides the programs which this machine has installed for itself.
+        mask = self.folder / "mask"
+        (mask / "local/bin").mkdir(parents=True)
+        os.setxattr(mask / "local/bin", "trusted.overlay.opaque", b"y")
+        self.layers = [mount_usr(self.image, mask, usr), mask, usr]
+        for name in ("usr/local/bin/ottla", "dev/null", "dev/urandom"):
             (self.image / name).touch()
         (self.image / "etc/nsswitch.conf").write_text("hosts: files\n")
         script = (DEPLOY / "prepare-image").read_text()
         subprocess.run(self.enter(self.image, "build", "0:0", "/", ["sh", "-c", script]), check=True, env={"PATH": PATH})
+        subprocess.run(["umount", self.image / "usr"], check=True)
 
     def enter(self, root, name, user, folder, command):
         unshare = ["unshare", "--mount", "--uts", "--pid", "--fork", "--kill-child"]
@@ -90,6 +107,7 @@ class Container:
         self.network, self.address = f"c{number}", f"192.0.2.{number + 1}"
         self.root, self.log_file, self.process = engine.folder / self.network, engine.folder / f"{number}.log", None
         subprocess.run(["cp", "-a", engine.image, self.root], check=True)
+        mount_usr(self.root, *engine.layers)
         ip(f"netns add {self.network}")
         ip(f"link add name {self.network} type veth peer name eth0 netns {self.network}")
         ip(f"link set {self.network} master br0 up")
@@ -149,7 +167,8 @@ class Container:
             forwarder.close()
         ip(f"link delete {self.network}")
         ip(f"netns delete {self.network}")
-        # The mounts below it exist only for the container's own processes.
+        subprocess.run(["umount", "--lazy", self.root / "usr"], check=True)
+        # The other mounts below it exist only for the container's own processes.
         shutil.rmtree(self.root, ignore_errors=True)
 
 

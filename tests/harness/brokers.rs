@@ -101,6 +101,12 @@ impl Brokers {
         Ok(())
     }
 
+    /// Changes a property for the brokers that start from now on; `None` removes it.
+    pub fn set_property(&mut self, key: &str, value: Option<&str>) {
+        self.properties.retain(|(known, _)| known != key);
+        self.properties.extend(value.map(|value| (key.to_owned(), value.to_owned())));
+    }
+
     /// Stops a broker cleanly.
     pub async fn stop_broker(&mut self, id: i32) -> anyhow::Result<()> {
         let broker = self.running.remove(&id).with_context(|| format!("broker {id} is down"))?;

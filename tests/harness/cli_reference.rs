@@ -1,5 +1,5 @@
-//! Generates `docs/cli.md` from the output of `--help`. `cargo dev docs` writes the page, and a
-//! cluster test checks that it is current.
+//! Generates `docs/reference/cli.md` from the output of `--help`. `cargo dev docs` writes the
+//! page, and a cluster test checks that it is current.
 
 use std::path::Path;
 use std::process::Command;
@@ -21,9 +21,22 @@ const GLOBAL_OPTIONS: &str = "\nGlobal options:";
 
 /// The page for this `ottla` program.
 pub fn page(ottla: &Path) -> anyhow::Result<String> {
-    let mut page = HEAD.to_owned();
-    describe(ottla, &[], &mut page)?;
-    Ok(page)
+    let mut sections = String::new();
+    describe(ottla, &[], &mut sections)?;
+    Ok(format!("{HEAD}{}\n{sections}", index(&sections)))
+}
+
+/// A list with one line for each command, which links to it and to its subcommands.
+fn index(sections: &str) -> String {
+    let mut list = String::new();
+    for name in sections.lines().filter_map(|line| line.strip_prefix("## ottla ")) {
+        let anchor = name.replace(' ', "-");
+        list += &match name.split_once(' ') {
+            None => format!("\n- **[{name}](#ottla-{anchor})**"),
+            Some((_, subcommand)) => format!(" · [{subcommand}](#ottla-{anchor})"),
+        };
+    }
+    list
 }
 
 fn describe(ottla: &Path, words: &[String], page: &mut String) -> anyhow::Result<()> {
@@ -64,6 +77,14 @@ mod tests {
     fn examples_outlast_the_global_options() {
         let help = "Options:\n  -a\n\nGlobal options:\n  -b\n\n  -c\n\nExamples:\n  ottla top\n";
         assert_eq!(without_global_options(help), "Options:\n  -a\n\nExamples:\n  ottla top");
+    }
+
+    #[test]
+    fn the_index_has_a_line_for_each_command() {
+        let sections = "## ottla\n## ottla acls\n## ottla acls add\n## ottla top\n";
+        let expected = "\n- **[acls](#ottla-acls)** · [add](#ottla-acls-add)\
+                        \n- **[top](#ottla-top)**";
+        assert_eq!(index(sections), expected);
     }
 
     #[test]

@@ -24,7 +24,10 @@ pub struct RawClient {
 
 impl RawClient {
     pub async fn connect(address: SocketAddr) -> anyhow::Result<Self> {
-        let socket = TcpStream::connect(address).await?;
+        Self::on(TcpStream::connect(address).await?)
+    }
+
+    pub fn on(socket: TcpStream) -> anyhow::Result<Self> {
         socket.set_nodelay(true)?;
         Ok(Self { socket, correlation_id: 0, client_id: "raw".into() })
     }

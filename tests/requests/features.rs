@@ -1,6 +1,8 @@
 //! Feature versions, the metadata quorum and the unregistration of brokers.
 
 use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::alter_user_scram_credentials::AlterUserScramCredentialsRequest;
+use ottla_protocol::messages::alter_user_scram_credentials::request::ScramCredentialUpsertion;
 use ottla_protocol::messages::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
 use ottla_protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
 use ottla_protocol::messages::describe_quorum::{DescribeQuorumRequest, request};
@@ -10,6 +12,8 @@ use ottla_protocol::messages::update_features::request::FeatureUpdateKey;
 use ottla_tests::brokers::Brokers;
 use ottla_tests::node::Node;
 use ottla_tests::raw::RawClient;
+
+use crate::helpers::configure;
 
 async fn features(client: &mut RawClient, version: i16) -> ApiVersionsResponse {
     let request = ApiVersionsRequest {
@@ -27,8 +31,17 @@ fn finalized(response: &ApiVersionsResponse) -> Vec<(&str, i16)> {
 
 /// Sets `group.version`. `upgrade_type` is 1 for an upgrade, 2 for a safe downgrade.
 async fn update(client: &mut RawClient, level: i16, upgrade_type: i8) -> (ErrorCode, String) {
+    set(client, "group.version", level, upgrade_type).await
+}
+
+async fn set(
+    client: &mut RawClient,
+    name: &str,
+    level: i16,
+    upgrade_type: i8,
+) -> (ErrorCode, String) {
     let update = FeatureUpdateKey {
-        feature: "group.version".into(),
+        feature: name.into(),
         max_version_level: level,
         upgrade_type,
         ..FeatureUpdateKey::default()
@@ -74,12 +87,16 @@ async fn the_consumer_protocol_can_be_disabled_and_enabled() {
     let before = features(&mut client, 4).await;
     let replicas = ("eligible.leader.replicas.version", 1);
     let transactions = ("transaction.version", 2);
+    let (kraft, metadata) = (("kraft.version", 1), ("metadata.version", 33));
     let (share, streams) = (("share.version", 2), ("streams.version", 1));
-    assert_eq!(finalized(&before), [replicas, ("group.version", 1), share, streams, transactions]);
-    assert_eq!(before.supported_features.len(), 5);
+    assert_eq!(
+        finalized(&before),
+        [replicas, ("group.version", 1), kraft, metadata, share, streams, transactions]
+    );
+    assert_eq!(before.supported_features.len(), 7);
     // Versions below 4 leave out supported features whose minimum is 0.
     let old = features(&mut client, 3).await;
-    assert_eq!((old.supported_features.len(), finalized(&old).len()), (1, 5), "KAFKA-17011");
+    assert_eq!((old.supported_features.len(), finalized(&old).len()), (1, 7), "KAFKA-17011");
     assert_eq!(heartbeat(&mut client).await, ErrorCode::None);
 
     let (code, message) = update(&mut client, 0, 1).await;
@@ -87,7 +104,7 @@ async fn the_consumer_protocol_can_be_disabled_and_enabled() {
     assert!(message.contains("Invalid update version 0 for feature group.version."), "{message}");
     assert_eq!(update(&mut client, 0, 2).await, (ErrorCode::None, String::new()));
     let off = features(&mut client, 4).await;
-    assert_eq!(finalized(&off), [replicas, share, streams, transactions]);
+    assert_eq!(finalized(&off), [replicas, kraft, metadata, share, streams, transactions]);
     assert!(off.finalized_features_epoch > before.finalized_features_epoch);
     assert_eq!(heartbeat(&mut client).await, ErrorCode::UnsupportedVersion);
 
@@ -96,7 +113,7 @@ async fn the_consumer_protocol_can_be_disabled_and_enabled() {
     let kept = features(&mut client, 4).await;
     assert_eq!(
         finalized(&kept),
-        [replicas, share, streams, transactions],
+        [replicas, kraft, metadata, share, streams, transactions],
         "kept after the restart"
     );
     assert_eq!(update(&mut client, 1, 1).await.0, ErrorCode::None);
@@ -157,4 +174,32 @@ async fn only_a_stopped_broker_can_be_unregistered() {
     let just_back = unregister(&mut client, 2).await;
     assert_eq!(just_back, ErrorCode::InvalidRequest, "even if broker 1 does not know it yet");
     brokers.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_low_metadata_version_refuses_what_its_kafka_could_not_store() {
+    let node = Node::start(&[]).await.unwrap();
+    let mut client = node.client().await.unwrap();
+    let user = ScramCredentialUpsertion {
+        name: "alice".into(),
+        mechanism: 1,
+        iterations: 4096,
+        salt: vec![1; 16].into(),
+        salted_password: vec![2; 32].into(),
+        ..Default::default()
+    };
+    let request = AlterUserScramCredentialsRequest { upsertions: vec![user], ..Default::default() };
+    for (level, upgrade_type, of_user, of_cordon) in [
+        (10, 2, ErrorCode::UnsupportedVersion, ErrorCode::InvalidConfig),
+        (11, 1, ErrorCode::None, ErrorCode::InvalidConfig),
+        (30, 1, ErrorCode::None, ErrorCode::None),
+    ] {
+        assert_eq!(
+            set(&mut client, "metadata.version", level, upgrade_type).await.0,
+            ErrorCode::None
+        );
+        assert_eq!(client.call(0, &request).await.unwrap().results[0].error_code, of_user.code());
+        assert_eq!(configure(&mut client, 4, "1", "cordoned.log.dirs", "*").await, of_cordon);
+    }
+    node.stop().await;
 }

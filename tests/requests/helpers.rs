@@ -1,5 +1,7 @@
 //! Short functions for the requests that several tests send.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::create_topics::CreateTopicsRequest;
@@ -7,6 +9,12 @@ use ottla_protocol::messages::create_topics::request::CreatableTopic;
 use ottla_protocol::messages::fetch::FetchRequest;
 use ottla_protocol::messages::fetch::request::{FetchPartition, FetchTopic};
 use ottla_protocol::messages::fetch::response::PartitionData;
+use ottla_protocol::messages::find_coordinator::FindCoordinatorRequest;
+use ottla_protocol::messages::heartbeat::HeartbeatRequest;
+use ottla_protocol::messages::incremental_alter_configs::IncrementalAlterConfigsRequest;
+use ottla_protocol::messages::incremental_alter_configs::request::{
+    AlterConfigsResource, AlterableConfig,
+};
 use ottla_protocol::messages::metadata::MetadataRequest;
 use ottla_protocol::messages::produce::request::{PartitionProduceData, TopicProduceData};
 use ottla_protocol::messages::produce::response::PartitionProduceResponse;
@@ -30,6 +38,51 @@ pub(crate) async fn create(client: &mut RawClient, name: &str, partitions: i32) 
     let request = CreateTopicsRequest { topics: vec![topic], ..CreateTopicsRequest::default() };
     let response = client.call(7, &request).await.unwrap();
     assert_eq!(response.topics[0].error_code, 0, "{response:?}");
+}
+
+/// Sets a config of a topic (2), a broker (4) or a group (32).
+pub(crate) async fn configure(
+    client: &mut RawClient,
+    kind: i8,
+    name: &str,
+    key: &str,
+    value: &str,
+) -> ErrorCode {
+    let (key, value) = (key.into(), Some(value.into()));
+    let resource = AlterConfigsResource {
+        resource_type: kind,
+        resource_name: name.into(),
+        configs: vec![AlterableConfig { name: key, value, ..Default::default() }],
+        ..Default::default()
+    };
+    let request =
+        IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
+    ErrorCode::from_code(client.call(1, &request).await.unwrap().responses[0].error_code)
+}
+
+/// Repeats a call until it returns something.
+pub(crate) async fn eventually<T>(mut call: impl AsyncFnMut() -> Option<T>) -> T {
+    let trying = async {
+        loop {
+            match call().await {
+                Some(found) => return found,
+                None => tokio::time::sleep(Duration::from_millis(20)).await,
+            }
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), trying).await.unwrap()
+}
+
+/// Waits until the only broker has loaded the group `g`.
+pub(crate) async fn await_groups(client: &mut RawClient) {
+    let find = FindCoordinatorRequest { coordinator_keys: vec!["g".into()], ..Default::default() };
+    let beat = HeartbeatRequest { group_id: "g".into(), ..Default::default() };
+    eventually(async || {
+        client.call(4, &find).await.unwrap();
+        let code = client.call(4, &beat).await.unwrap().error_code;
+        (code == ErrorCode::UnknownMemberId.code()).then_some(())
+    })
+    .await;
 }
 
 /// A Metadata request for all topics.

@@ -5,12 +5,15 @@
 
 mod admin;
 mod authorization;
+mod configs;
 mod features;
 mod fetch;
 mod helpers;
 mod hostile;
+mod log_dirs;
 mod loggers;
 mod metadata;
+mod mixed_groups;
 mod offsets;
 mod produce;
 mod quotas;

@@ -4,6 +4,7 @@
 mod audit;
 mod oauth;
 mod rights;
+mod roles;
 mod tokens;
 mod users;
 
@@ -168,6 +169,11 @@ async fn nothing_is_served_before_a_login() {
         assert_closed(&mut client).await;
     }
 
+    let mut client = handshake(&brokers, 1, "PLAIN").await;
+    let late = client.call(0, &ApiVersionsRequest::default()).await.unwrap();
+    assert_eq!((late.error_code, late.api_keys.len()), (ErrorCode::IllegalSaslState.code(), 0));
+    assert_closed(&mut client).await;
+
     let mut client = handshake(&brokers, 1, "OTTLA-BROKER").await;
     let refused = authenticate(&mut client, "not a broker").await;
     assert_eq!(refused.error_code, ErrorCode::SaslAuthenticationFailed.code());
@@ -235,5 +241,15 @@ async fn our_client_outlives_a_session_that_ends_for_others() {
         first.and(second).unwrap();
     }
     ours.send(&request).await.unwrap();
+    brokers.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_config_lowers_the_size_of_a_login() {
+    let brokers = start(1, &[("sasl.server.max.receive.size", "1000")]).await;
+    let mut client = handshake(&brokers, 1, "PLAIN").await;
+    let auth_bytes = format!("\0alice\0{}", "x".repeat(1000)).into();
+    let request = SaslAuthenticateRequest { auth_bytes, ..Default::default() };
+    assert!(client.call(2, &request).await.is_err(), "a smaller one would be answered");
     brokers.stop().await;
 }

@@ -57,7 +57,8 @@ fn text(brokers: &[BrokerId]) -> String {
 
 impl World {
     fn new() -> Self {
-        let rules = ElectionRules { min_insync_replicas: 1, unclean_allowed: false };
+        let rules =
+            ElectionRules { keeps_eligible: true, min_insync_replicas: 1, unclean_allowed: false };
         let (partition, brokers, dead) = Default::default();
         Self { partition, brokers, dead, rules, zxid: 0 }
     }

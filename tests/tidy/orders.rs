@@ -5,11 +5,11 @@
 pub(crate) type Order = &'static [(&'static str, &'static [&'static str])];
 
 const COMMON: Order = &[
-    ("platform", &[]),
     ("backoff", &[]),
+    ("bucket_report", &[]),
     ("quantities", &[]),
     ("latencies", &[]),
-    ("clock", &["platform"]),
+    ("clock", &[]),
     ("log_throttle", &[]),
     ("logging", &["text"]),
     ("mac", &[]),
@@ -17,7 +17,7 @@ const COMMON: Order = &[
     ("name_pattern", &[]),
     ("principal", &[]),
     ("problems", &["text"]),
-    ("process", &["platform"]),
+    ("process", &[]),
     ("scram", &["mac"]),
     ("security_protocol", &[]),
     ("shutdown", &[]),
@@ -30,21 +30,24 @@ const COMMON: Order = &[
     ("trash_requests", &["types"]),
     ("mirror", &["types"]),
     ("acl", &["principal"]),
+    ("role_requests", &["acl"]),
     ("audit", &["clock", "log_throttle", "text"]),
     ("config", &["text"]),
     ("jaas", &["config"]),
+    ("java_pattern", &[]),
+    ("kerberos", &["clock", "jaas", "java_pattern"]),
     ("net", &["backoff", "log_throttle"]),
     ("placement", &["types"]),
     ("protected_mode", &["log_throttle"]),
     ("tls", &["config", "log_throttle", "problems", "shutdown"]),
     ("http", &["metrics", "net", "protected_mode", "mac", "http_client"]),
     ("http_client", &["tls"]),
-    (
-        "kafka_client",
-        &["clock", "http_client", "jaas", "net", "scram", "security_protocol", "tasks"],
-    ),
+    ("jwt", &["mac", "tls"]),
+    ("oidc", &["clock", "http_client", "jwt", "net", "scram", "tasks"]),
+    ("kafka_client", &["kerberos", "oidc", "security_protocol"]),
     ("coordination", &["clock", "net", "tasks", "tls", "types"]),
     ("cluster_tree", &["acl", "coordination", "mac", "mirror"]),
+    ("handover", &["cluster_tree"]),
 ];
 
 const CLIENT: Order = &[
@@ -61,6 +64,7 @@ const CLIENT: Order = &[
 const OPERATIONS: Order = &[
     ("error", &[]),
     ("acls", &["error"]),
+    ("bucket", &[]),
     ("configs", &["error"]),
     ("history", &["error"]),
     ("producers", &["error"]),
@@ -72,6 +76,7 @@ const OPERATIONS: Order = &[
     ("users", &["error"]),
     ("lag", &["record_offsets"]),
     ("offset_reset", &["lag"]),
+    ("connect", &["lag", "registry"]),
     ("mirror", &["history"]),
     ("topic_clients", &["history"]),
     ("search", &["registry"]),
@@ -83,7 +88,7 @@ const OPERATIONS: Order = &[
     ("replication_factor", &["balance"]),
     ("status", &["drain"]),
     ("health", &["status"]),
-    ("why", &["health", "lag", "mirror", "registry"]),
+    ("why", &["bucket", "health", "lag", "mirror", "registry"]),
 ];
 
 const COORDINATOR: Order = &[
@@ -142,6 +147,23 @@ const ADOPT: Order = &[
     ("tests", &["give_back", "take_over"]),
 ];
 
+const BUCKET: Order = &[
+    ("error", &[]),
+    ("limits", &[]),
+    ("names", &[]),
+    ("store", &["error", "limits"]),
+    ("format", &["error", "limits", "names"]),
+    ("rules", &["format"]),
+    ("cache", &["store"]),
+    ("bucket", &["format", "store"]),
+    ("owners", &["bucket"]),
+    ("tails", &["bucket"]),
+    ("reader", &["bucket", "cache"]),
+    ("archiver", &["reader", "rules"]),
+    ("restore", &["archiver", "owners", "tails"]),
+    ("verify", &["restore"]),
+];
+
 const BROKER: Order = &[
     ("error", &[]),
     ("history", &[]),
@@ -161,7 +183,8 @@ const BROKER: Order = &[
     ("share", &["controller", "internal_topics"]),
     ("schemas", &["controller", "groups"]),
     ("mirror", &["controller", "groups", "share"]),
-    ("handlers", &["mirror", "schemas", "search", "share", "telemetry", "transactions"]),
+    ("tiering", &["controller", "replication"]),
+    ("handlers", &["mirror", "schemas", "search", "share", "telemetry", "tiering", "transactions"]),
     ("monitoring", &["handlers"]),
     ("broker", &["monitoring"]),
     ("serve", &["broker"]),
@@ -181,11 +204,12 @@ const CLI_RECORDS: Order = &[
     ("output", &[]),
     ("flag_values", &[]),
     ("key_values", &["flag_values", "output"]),
-    ("properties", &["output"]),
+    ("properties", &["profiles"]),
     ("profiles", &["output"]),
     ("waiting", &["output"]),
     ("context", &["profiles", "properties", "waiting"]),
     ("registry", &["context"]),
+    ("connect", &["context"]),
     ("commands", &["context", "key_values", "registry"]),
     ("kafka_tools", &["commands"]),
 ];
@@ -210,17 +234,19 @@ const CONSOLE: Order = &[
     ("prefix", &[]),
     ("text", &[]),
     ("failure", &["text"]),
-    ("snapshot", &["limits"]),
+    ("connect", &["failure", "limits"]),
+    ("snapshot", &["connect"]),
     ("history", &["snapshot"]),
-    ("problems", &["snapshot", "text"]),
+    ("problems", &["links", "snapshot", "text"]),
     ("viewer", &["failure", "history", "options", "problems"]),
     ("sessions", &["viewer"]),
     ("visit", &["links", "prefix", "sessions"]),
     ("ui", &["visit"]),
+    ("sign_on", &["ui"]),
     ("records", &["ui"]),
     ("pages", &["records"]),
     ("changes", &["pages"]),
-    ("router", &["changes"]),
+    ("router", &["changes", "sign_on"]),
 ];
 
 pub(crate) const MODULES: &[(&str, Order)] = &[
@@ -231,6 +257,7 @@ pub(crate) const MODULES: &[(&str, Order)] = &[
     ("broker/storage/src/", STORAGE),
     ("broker/share/src/", SHARE),
     ("broker/adopt/src/", ADOPT),
+    ("broker/bucket/src/", BUCKET),
     ("broker/src/", BROKER),
     ("deploy/cli/records/src/", CLI_RECORDS),
     ("deploy/cli/src/", CLI),

@@ -1,5 +1,5 @@
 //! Features reach the core in three ways only: one reader of a partition, one way to call a broker,
-//! and one Kafka client. `docs/architecture.md` describes them.
+//! and one Kafka client. `docs/internals/architecture.md` describes them.
 
 use super::{Source, blank, read, report, repository_files, sources, words};
 

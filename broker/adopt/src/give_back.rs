@@ -5,12 +5,13 @@
 
 use anyhow::{Context as _, bail, ensure};
 use ottla_common::clock::wall_time_ms;
-use ottla_common::cluster_tree::{AdoptionPhase, BrokerDirectories};
+use ottla_common::cluster_tree::{AdoptionPhase, BrokerDirectories, StoredRole};
 use ottla_common::coordination::client::Client;
 use ottla_common::coordination::protocol::Op;
 use ottla_common::types::BrokerId;
 use ottla_protocol::crc32c;
 use ottla_storage::dir::ownership::OWN_FILES;
+use ottla_storage::log::tier::EVICTED_FILE;
 use ottla_storage::log_manager::{LogManager, LogManagerConfig};
 
 use crate::cluster::checks::{SHARED_FEATURES, refuse_escaped_acls};
@@ -58,6 +59,7 @@ pub async fn give_back(
     for node in &taken {
         findings.ok(outdated::check_node(&tree, state.phase, node).and_then(|()| recover(node)));
         node.log_dirs.iter().for_each(|dir| _ = log_names(dir, findings));
+        refuse_evicted(node, findings);
         if !is_kraft {
             findings.ok(check_zookeeper(zookeeper(node).await, node, client));
         }
@@ -87,6 +89,22 @@ pub async fn give_back(
     }
     note_returned(client, nodes).await?;
     Ok(taken.iter().map(|node| node.id).collect())
+}
+
+/// Kafka cannot read Ottla's bucket, and would take the records there for deleted.
+fn refuse_evicted(node: &KafkaNode, findings: &mut Findings) {
+    let mut evicted = Vec::new();
+    for dir in &node.log_dirs {
+        let names = log_names(dir, &mut Findings::default()).into_iter();
+        evicted.extend(names.filter(|name| dir.join(name).join(EVICTED_FILE).exists()));
+    }
+    findings.problem_of(
+        &format!("broker {} has records of these partitions only in the bucket", node.id),
+        &evicted,
+        "Start the brokers, set remote.storage.enable=false and \
+         remote.log.download.on.disable=true for the topics, and wait until no partition's folder \
+         has a file named evicted",
+    );
 }
 
 /// Before the import, Kafka's own metadata is still right.
@@ -160,6 +178,11 @@ async fn export(client: &Client, tree: &TreeCopy) -> anyhow::Result<(Findings, O
     let mut cluster = Cluster::from_znodes(&tree.znodes, &mut findings);
     outdated::check_tree(tree, &cluster, &mut findings);
     cluster.fit_to_kafka(&mut findings);
+    findings.warning_of(
+        "Kafka has no roles, and these are left out",
+        &tree.children(StoredRole::PARENT).map(str::to_owned).collect::<Vec<_>>(),
+        "\"ottla coordinator get /cluster/roles/NAME\" shows the members of one",
+    );
     let kafkas = |name: &str| state.quorum.as_ref().and_then(|it| it.features.get(name).copied());
     match kafkas("metadata.version") {
         Some(level) => cluster.refuse_newer_than(level, &mut findings),

@@ -20,6 +20,17 @@ use crate::tree::{EXCHANGE, TreeCopy};
 
 /// Finds the signs that the tree has lost something.
 pub(crate) fn check_tree(tree: &TreeCopy, cluster: &Cluster, findings: &mut Findings) {
+    let tiered = tree.znodes.iter().filter_map(|(path, data)| {
+        let name = path.strip_prefix("/config/topics/")?;
+        let config = ottla_common::cluster_tree::ConfigOverrides::decode(data).ok()?.config;
+        ottla_metadata::config::dynamic::is_tiered(&config).then(|| name.to_owned())
+    });
+    findings.problem_of(
+        "these topics are tiered, and Kafka cannot read Ottla's bucket",
+        &tiered.collect::<Vec<_>>(),
+        "Start the brokers, and set remote.storage.enable=false and \
+         remote.log.download.on.disable=true for them",
+    );
     if tree.znodes.contains_key(RESTORED_PATH) {
         findings.problem(format!(
             "the coordinators were restored from a backup, and Kafka deletes the logs of topics \

@@ -68,8 +68,16 @@ fn full_cluster() -> Cluster {
     let [owner, requester, renewer] = ["a", "b", "c"].map(Principal::user);
     let (id, renewers) = ("id".to_owned(), vec![renewer]);
     let (issued_at_ms, expires_at_ms, max_at_ms) = (1, 2, 3);
-    let token =
-        DelegationToken { id, owner, requester, renewers, issued_at_ms, expires_at_ms, max_at_ms };
+    let token = DelegationToken {
+        id,
+        owner,
+        requester,
+        renewers,
+        issued_at_ms,
+        expires_at_ms,
+        max_at_ms,
+        has_no_groups: false,
+    };
     cluster.tokens.insert(token.id.clone(), token);
     cluster
 }

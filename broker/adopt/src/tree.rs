@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use ottla_common::cluster_tree::{
-    AdoptionPhase, BrokerDirectories, BrokerRegistration, ConfigKind,
+    AdoptionPhase, BrokerDirectories, BrokerRegistration, ConfigKind, StoredRole,
 };
 use ottla_common::coordination::client::Client;
 use ottla_common::coordination::protocol::{Acl, CreateMode, Op};
@@ -34,12 +34,13 @@ pub const KAFKA_PATHS: [&str; 10] = [
 ];
 
 /// Below these, and below those of the configs, an import leaves nothing but what it writes.
-const REPLACED: [&str; 10] = [
+const REPLACED: [&str; 11] = [
     "/admin/delete_topics/",
     "/brokers/configured/",
     "/brokers/directories/",
     "/brokers/logs/",
     "/brokers/topics/",
+    "/cluster/roles/",
     "/delegation_token/tokens/",
     "/deleted_topics/",
     "/kafka-acl/",
@@ -162,9 +163,11 @@ impl TreeCopy {
     }
 
     /// [`Self::changes_to`] for the way back. The records of the log directories stay, since the
-    /// nodes that are given back later are checked against them.
+    /// nodes that are given back later are checked against them. So do the roles, whose members
+    /// the operator has to give ACLs.
     pub(crate) fn changes_for_kafka(&self, mut wanted: Znodes) -> Vec<Op> {
-        let records = self.znodes.iter().filter(|it| it.0.starts_with(BrokerDirectories::PARENT));
+        let kept = [BrokerDirectories::PARENT, StoredRole::PARENT];
+        let records = self.znodes.iter().filter(|it| kept.iter().any(|top| it.0.starts_with(top)));
         wanted.extend(records.map(|(path, data)| (path.clone(), data.clone())));
         self.changes_to(&wanted)
     }

@@ -61,14 +61,23 @@ pub(crate) fn read_assignment(
     bytes: &Bytes,
     image: &MetadataImage,
 ) -> Result<Assignment, WireError> {
+    let value = decode_assignment(bytes)?;
+    let topics = value.assigned_partitions.iter();
+    Ok(by_topic_id(topics.map(|topic| (&topic.topic, topic.partitions.as_slice())), image))
+}
+
+/// Whether the leader's assignor has put data of its own into an assignment.
+pub(crate) fn has_user_data(assignment: &Bytes) -> bool {
+    decode_assignment(assignment).is_ok_and(|it| it.user_data.is_some_and(|data| !data.is_empty()))
+}
+
+fn decode_assignment(bytes: &Bytes) -> Result<ConsumerProtocolAssignment, WireError> {
     if bytes.is_empty() {
-        return Ok(Assignment::new());
+        return Ok(ConsumerProtocolAssignment::default());
     }
     let mut reader = Reader::new(bytes.clone());
     let version = reader.i16()?.min(ConsumerProtocolAssignment::MAX_VERSION);
-    let value = ConsumerProtocolAssignment::decode(&mut reader, version)?;
-    let topics = value.assigned_partitions.iter();
-    Ok(by_topic_id(topics.map(|topic| (&topic.topic, topic.partitions.as_slice())), image))
+    ConsumerProtocolAssignment::decode(&mut reader, version)
 }
 
 /// Partitions by the id of their topic instead of its name. Leaves out deleted topics.

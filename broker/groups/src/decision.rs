@@ -22,7 +22,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use ottla_common::acl::{Access, AclOperation, AclPolicy, Requester, ResourceType};
+use ottla_common::acl::{Access, AclOperation, AclPolicy, LoginGroups, Requester, ResourceType};
 use ottla_common::principal::Principal;
 use ottla_metadata::image::MetadataImage;
 use ottla_protocol::error_code::ErrorCode;
@@ -124,12 +124,14 @@ impl GroupClient {
 pub struct TopicViewer {
     pub policy: Arc<AclPolicy>,
     pub principal: Principal,
+    pub groups: Arc<LoginGroups>,
     pub host: IpAddr,
 }
 
 impl TopicViewer {
     pub fn may_describe(&self, name: &str, image: &MetadataImage) -> bool {
-        let requester = Requester { principal: &self.principal, host: self.host };
+        let requester =
+            Requester { principal: &self.principal, groups: &self.groups, host: self.host };
         let (operation, resource_type) = (AclOperation::Describe, ResourceType::Topic);
         let access = Access { operation, resource_type, name };
         self.policy.decide(&image.acls, requester, access).is_allowed()

@@ -26,6 +26,7 @@ use std::sync::Arc;
 
 use ottla_diagnostics::report::GroupChange;
 use ottla_metadata::dynamic_config::DynamicConfig;
+use ottla_metadata::image::{MetadataImage, Overrides};
 use ottla_metadata::limits::GROUPS_PER_SHARD_MAX;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::heartbeat::HeartbeatRequest;
@@ -33,7 +34,7 @@ use ottla_protocol::messages::leave_group::request::MemberIdentity;
 use ottla_protocol::messages::leave_group::response::MemberResponse;
 use ottla_protocol::messages::sync_group::SyncGroupRequest;
 
-use self::decisions::carry_out;
+use self::decisions::{carry_out, write};
 use self::history::{NotedMember, ShardHistory};
 use super::classic::{
     ClassicContext, ClassicGroup, ClassicGroupRecord, ClassicTimer, JoinRequest, State, join_error,
@@ -138,7 +139,14 @@ impl GroupShard {
             None if self.groups.len() >= GROUPS_PER_SHARD_MAX => {
                 return refuse(ErrorCode::GroupMaxSizeReached, turn);
             }
-            None => self.create_classic(group_id, turn.now().wall_time_ms),
+            None => {
+                self.create_classic(group_id, turn.now().wall_time_ms);
+                // As in Kafka, so that readers of `__consumer_offsets` learn of the group.
+                write(
+                    &ClassicGroupRecord::of_new_group(group_id, turn.now().wall_time_ms).into(),
+                    turn,
+                );
+            }
         }
         let image = turn.image().clone();
         let context = ClassicContext { now: turn.now(), image: &image, settings: &self.settings };
@@ -233,6 +241,14 @@ impl GroupShard {
             }
         }
         Ok(results)
+    }
+
+    /// A group's own configs.
+    fn overrides(&self, id: &str, image: &MetadataImage) -> Arc<Overrides> {
+        match &self.dynamic {
+            Some(dynamic) => dynamic.at(image).group_overrides(image, id),
+            None => image.group_overrides(id),
+        }
     }
 
     fn create_classic(&mut self, id: &str, now_ms: i64) {

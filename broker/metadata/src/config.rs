@@ -25,9 +25,10 @@ use std::collections::BTreeMap;
 
 pub mod broker;
 pub mod client_metrics;
+pub mod cordon;
 pub mod describe;
 pub mod dynamic;
-mod java_pattern;
+pub(crate) mod group_bounds;
 pub(crate) mod keys;
 pub mod listeners;
 pub mod loggers;
@@ -42,8 +43,8 @@ pub mod topic;
 mod typed_values;
 
 pub use broker::{
-    BrokerConfig, InitialCredential, InitialUser, MechanismKind, OauthConfig, SaslConfig,
-    SaslListenerConfig, TokenConfig,
+    BrokerConfig, InitialCredential, InitialUser, KerberosConfig, MechanismKind, OauthConfig,
+    SaslConfig, SaslListenerConfig, TokenConfig,
 };
 pub use keys::OffsetReset;
 pub use topic::TopicConfig;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 
+use crate::config::group_bounds::capped;
 use crate::config::{BrokerConfig, BrokerLayers, Overrides, TopicConfig};
 use crate::image::MetadataImage;
 
@@ -26,6 +27,11 @@ impl EffectiveConfig {
     /// The settings as text, for requests that describe or validate configs.
     pub fn layers(&self) -> BrokerLayers<'_> {
         self.config.layers(&self.own, &self.all)
+    }
+
+    /// A group's own configs, held to this broker's bounds.
+    pub fn group_overrides(&self, image: &MetadataImage, group: &str) -> Arc<Overrides> {
+        capped(image.group_overrides(group), &self.layers())
     }
 }
 

@@ -3,21 +3,31 @@
 //!
 //! | feature | levels | meaning |
 //! |---|---|---|
-//! | `eligible.leader.replicas.version` | 1 | eligible leader replicas (KIP-966) are always on |
+//! | `eligible.leader.replicas.version` | 0, 1 | 1: eligible leader replicas (KIP-966) |
 //! | `group.version` | 0, 1 | 1: the consumer group protocol (KIP-848) is served |
+//! | `kraft.version` | 0, 1 | none: coordinators can be added and removed at both levels |
+//! | `metadata.version` | 7 to 33 | the release of Kafka whose kinds of metadata may be created |
 //! | `share.version` | 0 to 2 | 1: share groups (KIP-932); 2: dead-letter topics (KIP-1191) |
 //! | `streams.version` | 0, 1 | 1: streams groups (KIP-1071) |
 //! | `transaction.version` | 0 to 2 | 2: a producer epoch for each transaction (KIP-890) |
 //!
-//! `metadata.version` and `kraft.version` describe a KRaft metadata log, which does not exist here.
+//! `kraft.version` exists because `kafka-features.sh --release-version` sets all features or none.
 //!
-//! Each broker registers with the levels that it supports. The last three features are 0 while a
-//! registered broker does not know them.
+//! Each broker registers with the levels that it supports. The last four features are 0 while a
+//! registered broker does not know them. Brokers without `metadata.version` always keep eligible
+//! leader replicas, so these stay on while one of them is registered.
+
+mod metadata_version;
 
 use std::collections::BTreeMap;
 
 use ottla_common::cluster_tree::SupportedFeature;
 use ottla_common::types::BrokerId;
+
+pub use metadata_version::{METADATA_VERSION, MetadataKind, release_name};
+
+/// The level that turns on eligible leader replicas.
+pub const ELIGIBLE_VERSION: &str = "eligible.leader.replicas.version";
 
 /// The level that turns on the consumer group protocol.
 pub const GROUP_VERSION: &str = "group.version";
@@ -42,16 +52,19 @@ pub struct Feature {
 }
 
 /// All supported features, by name.
-pub const FEATURES: [Feature; 5] = [
-    Feature { name: "eligible.leader.replicas.version", levels: (1, 1), default: 1 },
+pub const FEATURES: [Feature; 7] = [
+    Feature { name: ELIGIBLE_VERSION, levels: (0, 1), default: 1 },
     Feature { name: GROUP_VERSION, levels: (0, 1), default: 1 },
+    Feature { name: "kraft.version", levels: (0, 1), default: 1 },
+    metadata_version::FEATURE,
     Feature { name: SHARE_VERSION, levels: (0, 2), default: 2 },
     Feature { name: STREAMS_VERSION, levels: (0, 1), default: 1 },
     Feature { name: TRANSACTION_VERSION, levels: (0, 2), default: 2 },
 ];
 
 /// The features that brokers of earlier versions do not have.
-const LATER_FEATURES: [&str; 3] = [SHARE_VERSION, STREAMS_VERSION, TRANSACTION_VERSION];
+const LATER_FEATURES: [&str; 4] =
+    [METADATA_VERSION, SHARE_VERSION, STREAMS_VERSION, TRANSACTION_VERSION];
 
 /// The levels that this software supports, for the broker's registration.
 pub fn supported() -> BTreeMap<String, SupportedFeature> {
@@ -78,8 +91,27 @@ impl FinalizedLevels {
         if self.is_lacking(name) {
             return 0;
         }
+        if name == ELIGIBLE_VERSION && self.is_lacking(METADATA_VERSION) {
+            return 1;
+        }
         let known = FEATURES.iter().find(|feature| feature.name == name);
         known.map_or(0, |known| self.set.get(name).copied().unwrap_or(known.default))
+    }
+
+    pub fn has_eligible_replicas(&self) -> bool {
+        self.level(ELIGIBLE_VERSION) > 0
+    }
+
+    /// Checks that `metadata.version` allows new metadata of this kind.
+    ///
+    /// # Errors
+    /// The message for the client.
+    pub fn allows(&self, kind: MetadataKind) -> Result<(), String> {
+        match self.level(METADATA_VERSION) {
+            // Brokers that do not know the feature allow everything.
+            0 => Ok(()),
+            level => kind.check(level),
+        }
     }
 
     /// The epoch for clients, which keep the levels with the highest one; -1 means unknown. A level
@@ -208,17 +240,22 @@ mod tests {
         };
         assert_eq!(check_update(&off, &up(1), 7), Ok(()));
         assert!(check_update(&off, &up(2), 7).unwrap_err().contains("to a newer version"));
-        let on =
-            [("eligible.leader.replicas.version", 1), (SHARE_VERSION, 2), (STREAMS_VERSION, 1)];
+        let on = [
+            (ELIGIBLE_VERSION, 1),
+            ("kraft.version", 1),
+            (METADATA_VERSION, 33),
+            (SHARE_VERSION, 2),
+            (STREAMS_VERSION, 1),
+        ];
         assert_eq!(off.finalized().collect::<Vec<_>>(), on);
     }
 
     #[test]
     fn unknown_features_and_levels_are_rejected() {
-        let unknown = check("metadata.version", 1, 1).unwrap_err();
+        let unknown = check("other.version", 1, 1).unwrap_err();
         assert_eq!(
             unknown,
-            "Invalid update version 1 for feature metadata.version. Local controller 7 does not \
+            "Invalid update version 1 for feature other.version. Local controller 7 does not \
              support this feature."
         );
         let high = check(GROUP_VERSION, 2, 1).unwrap_err();
@@ -233,9 +270,9 @@ mod tests {
         older.retain(|name, _| name != SHARE_VERSION && name != STREAMS_VERSION);
         levels.broker_registered(BrokerId(1), &supported());
         levels.broker_registered(BrokerId(2), &older);
-        assert_eq!((all(&levels), levels.shown_epoch()), ([0, 0, 2], 5));
+        assert_eq!((all(&levels), levels.shown_epoch()), ([33, 0, 0, 2], 5));
         levels.broker_registered(BrokerId(2), &supported());
-        assert_eq!(all(&levels), [2, 1, 2]);
+        assert_eq!(all(&levels), [33, 2, 1, 2]);
     }
 
     #[test]
@@ -254,5 +291,17 @@ mod tests {
         levels.broker_registered(BrokerId(3), &BTreeMap::new());
         levels.broker_removed(BrokerId(3));
         assert_eq!(levels.level(TRANSACTION_VERSION), 2);
+    }
+
+    #[test]
+    fn lowered_levels_wait_for_the_last_broker_to_be_upgraded() {
+        let set = BTreeMap::from([(ELIGIBLE_VERSION.into(), 0), (METADATA_VERSION.into(), 7)]);
+        let mut levels = FinalizedLevels { set, ..FinalizedLevels::default() };
+        let offered = |levels: &FinalizedLevels| {
+            (levels.has_eligible_replicas(), levels.allows(MetadataKind::ScramUsers).is_ok())
+        };
+        assert_eq!(offered(&levels), (false, false));
+        levels.broker_registered(BrokerId(1), &BTreeMap::new());
+        assert_eq!(offered(&levels), (true, true));
     }
 }

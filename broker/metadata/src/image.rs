@@ -16,26 +16,31 @@ mod flaws;
 mod history;
 mod log_reports;
 mod mirrors;
+mod remote;
+mod roles;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
-use ottla_common::acl::{AclSet, ResourcePattern};
+use ottla_common::acl::{AclSet, MembershipSupport, ResourcePattern};
 use ottla_common::cluster_tree::{
     ConfigKind, DEFAULT_ENTITY, DelegationToken, DeletedTopic, Endpoint, InterBrokerSecret,
-    ProducerIdBlock, QuotaEntity, RestoredTopic, TrashedTopic, TreeHistory, TreePath,
+    ProducerIdBlock, QuotaEntity, RegisteredLogDirs, RestoredTopic, TrashedTopic, TreeHistory,
+    TreePath,
 };
 use ottla_common::scram::{ScramCredential, ScramMechanism, credential_id};
 use ottla_common::types::{BrokerId, TopicId, Zxid, is_internal_name};
 
-use super::features::FinalizedLevels;
+use super::features::{FinalizedLevels, MetadataKind};
 pub use crate::config::Overrides;
+use crate::config::cordon::{CORDON_KEY, Cordon};
 pub use changes::TopicChange;
 pub use colliding_names::CollidingNames;
 pub use flaws::Flaws;
 pub use log_reports::LogReports;
 pub use mirrors::MirrorImage;
+pub use remote::{PointerNode, RemoteImage};
 
 /// The *image*: an immutable snapshot of the cluster's metadata, made from the coordinator's tree.
 #[derive(Clone, Debug, Default)]
@@ -59,6 +64,7 @@ pub struct MetadataImage {
     pub flaws: Flaws,
     pub log_reports: LogReports,
     pub mirrors: MirrorImage,
+    pub remote: RemoteImage,
     pub topic_configs: OrdMap<Arc<str>, Guarded<Arc<Overrides>>>,
     /// By broker ID or [`DEFAULT_ENTITY`].
     pub broker_configs: BTreeMap<String, Guarded<Arc<Overrides>>>,
@@ -69,6 +75,9 @@ pub struct MetadataImage {
     pub acls: Arc<AclSet>,
     /// The node versions of the patterns in `acls`, and of nodes that hold no entries.
     pub acl_node_versions: OrdMap<ResourcePattern, i32>,
+    /// The node versions of the roles in `acls`.
+    pub role_node_versions: OrdMap<String, i32>,
+    pub membership_support: Arc<MembershipSupport>,
     /// By token ID.
     pub delegation_tokens: OrdMap<String, Guarded<Arc<DelegationToken>>>,
     /// Tombstones of deleted topics whose logs some brokers have not deleted yet.
@@ -111,6 +120,7 @@ pub struct BrokerImage {
     pub shutting_down: bool,
     /// The listeners that serve other machines without a login.
     pub open_listeners: Vec<String>,
+    pub log_dirs: RegisteredLogDirs,
 }
 
 impl BrokerImage {
@@ -124,6 +134,7 @@ impl BrokerImage {
             rack,
             shutting_down: false,
             open_listeners: Vec::new(),
+            log_dirs: RegisteredLogDirs::default(),
         })
     }
 }
@@ -193,6 +204,8 @@ pub struct Delta {
     pub quotas: bool,
     /// Topics whose tombstones were written, changed or removed.
     pub deleted_topics: BTreeSet<TopicId>,
+    /// The partitions whose pointers into the bucket were written or removed.
+    pub remote_logs: BTreeSet<(TopicId, i32)>,
     /// Whether this only repeats the last image, to retry what failed.
     pub is_reminder: bool,
 }
@@ -206,6 +219,7 @@ impl Delta {
         self.broker_configs |= next.broker_configs;
         self.quotas |= next.quotas;
         self.deleted_topics.extend(next.deleted_topics);
+        self.remote_logs.extend(next.remote_logs);
         self.is_reminder |= next.is_reminder;
     }
 }
@@ -307,11 +321,16 @@ impl MetadataImage {
         self.is_electable(id) && !self.is_cordoned(id)
     }
 
-    /// Whether all log directories of a broker, live or not, are cordoned.
+    /// Whether all log directories of a broker are cordoned. Of a broker that is down, only a `*`
+    /// that was set at run time is known.
     pub fn is_cordoned(&self, id: BrokerId) -> bool {
-        let overrides = self.broker_overrides(id);
-        let cordoned = overrides.get("cordoned.log.dirs").map_or("", String::as_str);
-        cordoned.split(',').any(|dir| dir.trim() == "*")
+        let registered = self.brokers.get(&id).map(|broker| &broker.log_dirs);
+        let cordon = match self.broker_overrides(id).get(CORDON_KEY) {
+            Some(text) => Cordon::parse(text),
+            None => Cordon(registered.map(|dirs| dirs.cordoned.clone()).unwrap_or_default()),
+        };
+        cordon.covers_all(registered.map(|dirs| dirs.paths.as_slice()).unwrap_or_default())
+            && self.features.allows(MetadataKind::Cordons).is_ok()
     }
 
     /// Whether a broker may become a leader: it is live and not shutting down.

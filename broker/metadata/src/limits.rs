@@ -291,6 +291,16 @@ pub const ACL_FIELD_SIZE_MAX: usize = 1024;
 /// flushes.
 pub const ACL_WRITES_IN_FLIGHT_MAX: usize = 64;
 
+/// The roles of a cluster, and the stored size of one in bytes: half of what a znode holds, or some
+/// 20,000 members. Every broker keeps all of them in memory.
+pub const ROLES_MAX: usize = 10_000;
+pub const ROLE_SIZE_MAX: usize = 512 * 1024;
+
+/// The groups of one login, and the bytes of their names. Each connection keeps its own. Entra puts
+/// at most 200 into a token.
+pub const LOGIN_GROUPS_MAX: usize = 1_000;
+pub const LOGIN_GROUPS_SIZE_MAX: usize = 64 * 1024;
+
 /// How long a search runs before it answers and the next one has its turn.
 pub const SEARCH_TIME_SLICE: Duration = Duration::from_millis(100);
 
@@ -301,6 +311,10 @@ pub const SEARCH_RESULT_BYTES_MAX: usize = 8 << 20;
 /// a decompressed batch of up to 64 MiB.
 pub const CORES_PER_SEARCH: usize = 4;
 pub const SEARCHES_MIN: usize = 2;
+
+/// How long a search, or a read with a slot of a disk, waits for the bucket. Its downloads
+/// continue, and the client asks again.
+pub const BUCKET_WAIT_IN_SLOT: Duration = Duration::from_secs(3);
 
 /// The JSON that a search decodes one key or value to. Decoding takes a few times as much. A larger
 /// record goes to the client undecoded.

@@ -10,6 +10,7 @@
 
 pub mod calls;
 mod records;
+mod rewind;
 mod wire;
 
 use std::collections::BTreeMap;
@@ -25,6 +26,7 @@ use crate::refusal::Refusal;
 use crate::state::{Progress, ShareKey, StateSummary, StoredState, UNSET};
 use calls::{Initialize, StateRead, StateWrite};
 use records::{Snapshot, StateRecord};
+pub use rewind::StateRewind;
 pub use wire::StateCall;
 
 /// The pause between two turns of a job that does not fit into one.

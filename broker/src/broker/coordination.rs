@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use ottla_common::cluster_tree::{ClusterId, InterBrokerSecret, PARENT_PATHS, access};
+use ottla_common::cluster_tree::{BucketOwner, ClusterId, InterBrokerSecret, PARENT_PATHS, access};
 use ottla_common::coordination::client::{Client, ClientConfig, CoordinationClientError};
 use ottla_common::coordination::login::CoordinatorLogin;
 use ottla_common::coordination::protocol::{CoordinationError, CreateMode};
@@ -30,12 +30,30 @@ pub(crate) async fn meet_cluster(
     let client = coordinator.client;
     coordinator.until_answered(async || client.connected().await).await?;
     adoption::refuse_unfinished(config, coordinator).await?;
+    refuse_restoring(coordinator).await?;
     refuse_taken_id(config, coordinator).await?;
     let cluster_id = coordinator.until_answered(async || agree_on_cluster(client).await).await?;
     coordinator.until_answered(async || ensure_secret(client).await).await?;
     let stored_config =
         coordinator.until_answered(async || live::stored(config, client).await).await?;
     Ok(ClusterFacts { cluster_id, stored_config })
+}
+
+/// A broker would take the half of a tree that a restore has written for the whole.
+async fn refuse_restoring(coordinator: &CoordinatorWait<'_>) -> Result<(), Error> {
+    let read = async || coordinator.client.get(BucketOwner::PATH).await;
+    let found = coordinator.until_answered(read).await?;
+    match found.and_then(|(data, _)| BucketOwner::decode(&data).ok()) {
+        Some(owner) if owner.is_restoring => Err(Error::Config(
+            "\"ottla bucket restore\" has not finished; wait for it, or run it again".to_owned(),
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// A client with the addresses, login and ACLs of a broker, for commands that write its znodes.
+pub fn tool_client(config: &BrokerConfig) -> Result<Client, Error> {
+    client(config)
 }
 
 /// Deletes the registration of an earlier process instead of waiting for its session to expire.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_common::clock::wall_time_ms;
-use ottla_common::cluster_tree::BrokerRegistration;
+use ottla_common::cluster_tree::{BrokerRegistration, Endpoint, RegisteredLogDirs};
 use ottla_common::coordination::client::Client;
 use ottla_common::protected_mode::ProtectedMode;
 use ottla_common::shutdown::Shutdown;
@@ -43,6 +43,7 @@ const COMPARISON_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) async fn give_up_lost(
     parts: &Parts,
     kept: &KeptLogs,
+    endpoints: Vec<Endpoint>,
     broker_epoch: &watch::Receiver<Option<i64>>,
     coordinator: &CoordinatorWait<'_>,
     background: &Shutdown,
@@ -69,10 +70,21 @@ pub(crate) async fn give_up_lost(
     let logs = parts.replicas.logs().clone();
     let producers = logs.logs().into_iter().flat_map(|log| log.active_producers());
     parts.producer_ids.continue_above(producers.map(|producer| producer.producer_id));
-    let directories = DirectoryRecord { client: client.clone(), broker_id, logs };
+    let rack = parts.config.rack.clone();
+    let directories = DirectoryRecord { client: client.clone(), broker_id, logs, endpoints, rack };
     coordinator.until_answered(async || directories.advance().await).await?;
     background.spawn(directories.clone().run(background.clone()));
     Ok(directories)
+}
+
+/// The advertised endpoints of listeners that are bound to these addresses.
+pub(crate) fn advertised(
+    config: &BrokerConfig,
+    addresses: &BTreeMap<String, SocketAddr>,
+) -> Vec<Endpoint> {
+    let ports = addresses.iter().map(|(name, address)| (name.clone(), address.port())).collect();
+    let host_name = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    config.advertised_endpoints(&ports, &host_name)
 }
 
 pub(crate) fn registrar(
@@ -82,20 +94,24 @@ pub(crate) fn registrar(
     addresses: &BTreeMap<String, SocketAddr>,
     protected_mode: &ProtectedMode,
 ) -> Registrar {
-    let ports = addresses.iter().map(|(name, address)| (name.clone(), address.port())).collect();
-    let host_name = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    let paths = config.log_dirs.iter().map(|dir| dir.to_string_lossy().into_owned()).collect();
     let previous = previous_registration(config, client);
     Registrar {
         registration: BrokerRegistration {
             lock_files: previous.lock_files.clone(),
-            endpoints: config.advertised_endpoints(&ports, &host_name),
+            endpoints: advertised(config, addresses),
             rack: config.rack.clone(),
             features: features::supported(),
             open_listeners: protected_mode.open_listeners(),
+            takes_handovers: true,
             reports_logs: true,
             knows_mirrors: true,
+            knows_roles: true,
+            reads_groups: config.sasl.reads_groups(),
             keeps_outcomes: true,
             watches_disks: true,
+            log_dirs: RegisteredLogDirs { paths, cordoned: config.cordon.0.clone() },
+            has_bucket: config.bucket.url.is_some(),
             registered_at_ms: wall_time_ms(),
             ..BrokerRegistration::default()
         },

@@ -22,6 +22,7 @@ use crate::error::Error;
 use crate::handlers::Handlers;
 use crate::handlers::shared::context::Parts;
 use crate::network::connection::ConnectionRules;
+use crate::network::handovers::{Handovers, SecretSource};
 use crate::network::listener::{Gate, ListenerConfig, serve};
 use crate::network::transport::ListenerTls;
 use crate::peers::Dialler;
@@ -39,11 +40,7 @@ pub(crate) struct Bound {
 
 pub(crate) async fn bind(config: &BrokerConfig) -> Result<Vec<Bound>, Error> {
     let mut bound = Vec::new();
-    let options = SocketOptions {
-        backlog: config.network.socket_listen_backlog_size.max(BACKLOG_MIN),
-        send_buffer_size: config.network.socket_send_buffer_bytes,
-        receive_buffer_size: config.network.socket_receive_buffer_bytes,
-    };
+    let options = socket_options(config);
     for endpoint in &config.listeners {
         let tls = config.tls.get(&endpoint.listener);
         let tls = tls.map(|tls| load_tls(&endpoint.listener, tls)).transpose()?;
@@ -137,10 +134,20 @@ pub(crate) fn serve_all(
             creation_rate: own.creation_rate,
             guard: bound.guard,
             gate: gate(parts),
+            handovers: Some(Arc::new(Handovers::new(
+                config.broker_id,
+                bound.address,
+                secret(parts),
+            ))),
             ..ListenerConfig::new(&bound.name, limits.requests.clone(), limits.unread.clone())
         };
         serving.spawn(serve(listener, bound.listener, handlers.clone(), serving.clone()));
     }
+}
+
+fn secret(parts: &Arc<Parts>) -> SecretSource {
+    let parts = parts.clone();
+    Arc::new(move || parts.image.load().inter_broker_secret.clone())
 }
 
 /// Applies the `connection_creation_rate` quota of each IP address. Its error is the throttle time.
@@ -164,5 +171,13 @@ fn connection_rules(config: &BrokerConfig) -> ConnectionRules {
             None => Duration::MAX,
         },
         ..defaults
+    }
+}
+
+pub(super) fn socket_options(config: &BrokerConfig) -> SocketOptions {
+    SocketOptions {
+        backlog: config.network.socket_listen_backlog_size.max(BACKLOG_MIN),
+        send_buffer_size: config.network.socket_send_buffer_bytes,
+        receive_buffer_size: config.network.socket_receive_buffer_bytes,
     }
 }

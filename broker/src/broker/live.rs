@@ -1,5 +1,5 @@
 //! Applies changes of dynamic broker configs (KIP-226) to the running broker: connection limits,
-//! the log cleaner, fetchers, the expiry of producer IDs and client quotas.
+//! the log cleaner, fetchers, cordons, the expiry of producer IDs and client quotas.
 //! [`ReplicaManager::apply`] handles topic configs.
 //!
 //! Changes are applied before the metadata image that contains them is published to handlers. So
@@ -18,6 +18,7 @@ use ottla_common::shutdown::Shutdown;
 use ottla_metadata::config::Overrides;
 use ottla_metadata::config::broker::{BrokerConfig, LogsConfig, NetworkConfig};
 use ottla_metadata::dynamic_config::DynamicConfig;
+use ottla_metadata::features::MetadataKind;
 use ottla_metadata::image::{Delta, MetadataImage};
 use ottla_metadata::limits::{CONNECTIONS_LOOPBACK_RESERVE, LIMITED_HOSTS_MAX};
 use ottla_storage::cleaner::CleanerConfig;
@@ -97,6 +98,7 @@ pub(crate) struct LiveConfig {
     /// The network config that was applied last. A DNS lookup that finishes late compares with it,
     /// so that it does not overwrite newer limits.
     network: Arc<Mutex<Option<NetworkConfig>>>,
+    cordon_problem: Mutex<Option<String>>,
     runtime: tokio::runtime::Handle,
     background: Shutdown,
 }
@@ -122,8 +124,8 @@ impl LiveConfig {
         };
         listeners.limit_each(&started_with.network);
         let runtime = tokio::runtime::Handle::current();
-        let network = Arc::default();
-        Self { dynamic, replicas, quotas, listeners, network, runtime, background }
+        let (network, cordon_problem) = (Arc::default(), Mutex::default());
+        Self { dynamic, replicas, quotas, listeners, network, cordon_problem, runtime, background }
     }
 
     pub(crate) fn listeners(&self) -> ListenerLimits {
@@ -135,11 +137,12 @@ impl LiveConfig {
         if delta.quotas {
             self.quotas.apply(image);
         }
+        let effective = self.dynamic.at(image);
+        let config = &effective.config;
+        self.cordon(config, image);
         if !delta.broker_configs {
             return;
         }
-        let effective = self.dynamic.at(image);
-        let config = &effective.config;
         if config.tls != self.dynamic.started_with().tls {
             warn!("ssl.* configs that were set at run time have no effect; move them to the file");
         }
@@ -150,6 +153,21 @@ impl LiveConfig {
         logs.set_producer_id_expiration_ms(config.logs.producer_id_expiration_ms);
         let fetchers = usize::try_from(config.replication.num_replica_fetchers).unwrap_or(1);
         self.replicas.set_fetchers_per_leader(fetchers);
+    }
+
+    /// Marks the cordoned log directories, and warns once of each cordon that has no effect.
+    fn cordon(&self, config: &BrokerConfig, image: &MetadataImage) {
+        let allowed = image.features.allows(MetadataKind::Cordons);
+        for dir in self.replicas.logs().dirs() {
+            dir.set_cordoned(allowed.is_ok() && config.cordon.covers(dir.path()));
+        }
+        let checked = allowed.and_then(|()| config.cordon.check(&config.log_dirs));
+        let problem = checked.err().filter(|_| !config.cordon.0.is_empty());
+        let mut last = self.cordon_problem.lock();
+        if let Some(problem) = problem.as_ref().filter(|_| problem != *last) {
+            warn!("a cordon has no effect: {problem}");
+        }
+        *last = problem;
     }
 
     fn limit_connections(&self, network: &NetworkConfig) {

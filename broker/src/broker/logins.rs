@@ -11,10 +11,11 @@ use ottla_common::shutdown::Shutdown;
 use ottla_metadata::config::listeners::protocol_of;
 use ottla_metadata::config::{BrokerConfig, InitialCredential, InitialUser, MechanismKind};
 use tokio::time::sleep;
-use tracing::warn;
+use tracing::{info, warn};
 
 use crate::error::Error;
 use crate::handlers::shared::context::Parts;
+use crate::security::membership_warnings::{self, MembershipWatch};
 
 /// How long a connection can stay open after its credential is gone.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
@@ -26,9 +27,13 @@ pub(crate) async fn start(parts: &Arc<Parts>, background: &Shutdown) -> Result<(
         background.spawn(provider.clone().keep_fresh(parts.problems.clone(), background.clone()));
     }
     warn_of_open_tree(parts);
+    super::kerberos::warnings(&parts.config).iter().for_each(|warning| warn!("{warning}"));
     exposed_secrets(&parts.config).iter().for_each(|warning| warn!("{warning}"));
     create_initial_users(parts).await?;
     background.spawn(review_sessions(parts.clone(), background.clone()));
+    if parts.authorizer.is_some() {
+        background.spawn(watch_memberships(parts.clone(), background.clone()));
+    }
     if parts.config.sasl.tokens.secret_key.is_some() {
         background.spawn(delete_expired_tokens(parts.clone(), background.clone()));
     }
@@ -59,6 +64,7 @@ fn exposed_secrets(config: &BrokerConfig) -> Vec<String> {
             continue;
         }
         let kinds = listener.mechanisms.iter().map(|mechanism| &mechanism.kind);
+        let kinds = kinds.filter(|kind| !matches!(kind, MechanismKind::Gssapi(_)));
         warnings.extend(kinds.filter(|kind| !matches!(kind, MechanismKind::Scram(_))).map(
             |kind| {
                 format!(
@@ -101,6 +107,24 @@ async fn review_sessions(parts: Arc<Parts>, shutdown: Shutdown) {
         tokio::select! {
             () = shutdown.stopped() => return,
             () = sleep(REVIEW_INTERVAL) => parts.logins.review(&parts.image),
+        }
+    }
+}
+
+/// Reports the ACLs for groups that a configured claim puts into effect, and from then on those for
+/// groups and roles that are not enforced.
+async fn watch_memberships(parts: Arc<Parts>, shutdown: Shutdown) {
+    if parts.config.sasl.reads_groups() {
+        let acls = membership_warnings::group_acls(&parts.image.load());
+        info!(acls, "ACLs for groups apply to logins with OAuth tokens");
+        let warnings = membership_warnings::listeners_without_groups(&parts.config.sasl);
+        warnings.iter().for_each(|warning| warn!("{warning}"));
+    }
+    let mut watch = MembershipWatch::default();
+    loop {
+        tokio::select! {
+            () = shutdown.stopped() => return,
+            () = sleep(REVIEW_INTERVAL) => watch.update(&parts.image.load(), &parts.problems),
         }
     }
 }

@@ -29,12 +29,23 @@ pub(crate) async fn open_logs(
     cluster_id: Uuid,
     file_system: FileSystem,
 ) -> Result<Arc<LogManager>, Error> {
+    let manager =
+        LogManagerConfig { cluster_id: Some(cluster_id), file_system, ..manager_config(config) };
+    let opened = tasks::spawn_blocking(move || LogManager::open(manager, wall_time_ms()));
+    let opened =
+        opened.await.map_err(|error| Error::Config(format!("cannot open the logs: {error}")))?;
+    let logs = opened?;
+    if !logs.has_online_dir() {
+        return Err(StorageError::NoDirectory { what: "any log".to_owned() }.into());
+    }
+    Ok(logs)
+}
+
+pub(super) fn manager_config(config: &BrokerConfig) -> LogManagerConfig {
     let recovery_threads = usize::try_from(config.logs.num_recovery_threads_per_data_dir);
     let interval = |ms: u64| i64::try_from(ms).unwrap_or(i64::MAX);
     let producer_check_ms = config.logs.producer_id_expiration_check_interval_ms;
-    let manager = LogManagerConfig {
-        cluster_id: Some(cluster_id),
-        file_system,
+    LogManagerConfig {
         recovery_threads_per_dir: recovery_threads.unwrap_or(1).max(1),
         flush_threads_per_dir: FLUSH_THREADS_PER_DIR,
         journal_bytes_max: config.logs.log_journal_bytes,
@@ -45,13 +56,5 @@ pub(crate) async fn open_logs(
         cleaner: cleaner_config(&config.logs),
         clock: Arc::new(TrustedClock::awaiting_comparison(Clock::system())),
         ..LogManagerConfig::new(config.log_dirs.clone(), config.broker_id)
-    };
-    let opened = tasks::spawn_blocking(move || LogManager::open(manager, wall_time_ms()));
-    let opened =
-        opened.await.map_err(|error| Error::Config(format!("cannot open the logs: {error}")))?;
-    let logs = opened?;
-    if !logs.has_online_dir() {
-        return Err(StorageError::NoDirectory { what: "any log".to_owned() }.into());
     }
-    Ok(logs)
 }

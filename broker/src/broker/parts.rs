@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_bucket::bucket::Bucket;
 use ottla_common::coordination::client::Client;
 use ottla_common::problems::Problems;
 use ottla_common::shutdown::Shutdown;
@@ -33,6 +34,7 @@ use crate::schemas::http::RegistryParts;
 use crate::schemas::{Schemas, SchemasParts};
 use crate::security::audit;
 use crate::share::{Shares, SharesParts};
+use crate::tiering::Tiering;
 use crate::transactions::marker_sender::MarkerSender;
 use crate::transactions::verification::Verifier;
 use crate::{groups, sampling, transactions};
@@ -45,6 +47,7 @@ pub(crate) struct Foundation<'a> {
     pub dialler: Dialler,
     pub lease: RegistrationLease,
     pub problems: Problems,
+    pub bucket: Option<Arc<Bucket>>,
 }
 
 pub(crate) struct Built {
@@ -60,7 +63,7 @@ pub(crate) async fn build(
     foundation: Foundation<'_>,
     background: &Shutdown,
 ) -> Result<Built, Error> {
-    let Foundation { config, client, logs, dialler, lease, problems } = foundation;
+    let Foundation { config, client, logs, dialler, lease, problems, bucket } = foundation;
     let dynamic = DynamicConfig::new(config.clone());
     // Two pairs of publisher and reader; `Built::seen` explains the difference.
     let ((at_once, seen), (applied, image)) = (image_channel(), image_channel());
@@ -81,6 +84,7 @@ pub(crate) async fn build(
         move_rate: rate(|rates| rates.move_rate),
         throttles,
     });
+    let tiering = Tiering::new(bucket, client, &dynamic, &image, &replicas, &problems);
     let quotas = Arc::new(Quotas::new(&config.quotas));
     let live =
         LiveConfig::new(dynamic.clone(), replicas.clone(), quotas.clone(), background.clone());
@@ -145,6 +149,7 @@ pub(crate) async fn build(
         share,
         schemas,
         mirrors,
+        tiering,
         audit: audit::start(config)?,
         quotas,
         unread: limits.unread.clone(),
@@ -195,18 +200,18 @@ fn fetching(
     broker_epoch: watch::Receiver<Option<i64>>,
     throttles: Arc<Throttles>,
 ) -> Fetching {
+    let (peers, rules) = (peers.for_purpose(Purpose::Fetcher), fetch_rules(config));
+    Fetching { peers, rules, throttles, broker_epoch }
+}
+
+pub(super) fn fetch_rules(config: &BrokerConfig) -> FetchRules {
     let rules = &config.replication;
-    Fetching {
-        peers: peers.for_purpose(Purpose::Fetcher),
-        rules: FetchRules {
-            min_bytes: rules.replica_fetch_min_bytes,
-            partition_max_bytes: rules.replica_fetch_max_bytes,
-            response_max_bytes: rules.replica_fetch_response_max_bytes,
-            wait_max_ms: rules.replica_fetch_wait_max_ms,
-            backoff: Duration::from_millis(u64::from(rules.replica_fetch_backoff_ms)),
-        },
-        throttles,
-        broker_epoch,
+    FetchRules {
+        min_bytes: rules.replica_fetch_min_bytes,
+        partition_max_bytes: rules.replica_fetch_max_bytes,
+        response_max_bytes: rules.replica_fetch_response_max_bytes,
+        wait_max_ms: rules.replica_fetch_wait_max_ms,
+        backoff: Duration::from_millis(u64::from(rules.replica_fetch_backoff_ms)),
     }
 }
 

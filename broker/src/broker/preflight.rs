@@ -39,6 +39,7 @@ pub(crate) async fn problems(config: &BrokerConfig) -> Vec<String> {
         problems.push(format!("audit.log.file: cannot write to {}: {error}", file.display()));
     }
     problems.extend(foreign_addresses(config).await);
+    problems.extend(super::kerberos::problems(config).await);
     let mechanisms = config.sasl.listeners.values().flat_map(|listener| &listener.mechanisms);
     for mechanism in mechanisms.collect::<Vec<_>>() {
         if let MechanismKind::OauthBearer(oauth) = &mechanism.kind {

@@ -420,7 +420,9 @@ impl ClusterAdmin {
             known.check(number, replicas)?;
             if replicas.len() != factor {
                 return Err(assignment(format!(
-                    "Partition {number} has {} replicas, but the topic's others have {factor}.",
+                    "The manual partition assignment includes a partition with {} replica(s), but \
+                     this is not consistent with previous partitions, which have {factor} \
+                     replica(s).",
                     replicas.len()
                 )));
             }

@@ -9,10 +9,13 @@ use ottla_common::coordination::client::CoordinationClientError;
 use ottla_common::coordination::protocol::{CoordinationError, Op};
 use ottla_common::types::BrokerId;
 use ottla_metadata::config::BrokerLayers;
+use ottla_metadata::config::cordon::{CORDON_KEY, Cordon};
 use ottla_metadata::config::dynamic::{
     Alteration, BrokerScope, Refusal, alter_broker, alter_client_metrics, alter_group, alter_topic,
-    check_reconfiguration, replace_broker, replace_client_metrics, replace_group, replace_topic,
+    check_reconfiguration, check_tiering_change, is_tiered, replace_broker, replace_client_metrics,
+    replace_group, replace_topic,
 };
+use ottla_metadata::features::MetadataKind;
 use ottla_metadata::image::Overrides;
 use ottla_protocol::error_code::ErrorCode;
 use tracing::info;
@@ -34,7 +37,8 @@ impl ClusterAdmin {
         &self,
         entries: &[(String, Option<String>)],
     ) -> Result<Overrides, AdminError> {
-        self.with_layers(|layers| replace_topic(entries, layers)).map_err(refusal)
+        let next = self.with_layers(|layers| replace_topic(entries, layers)).map_err(refusal)?;
+        self.check_tiering(&Overrides::new(), &next).map(|()| next).map_err(refusal)
     }
 
     pub async fn alter_topic_config(
@@ -48,9 +52,24 @@ impl ClusterAdmin {
                 ConfigChange::Alter(changes) => alter_topic(current, changes, layers),
                 ConfigChange::Replace(entries) => replace_topic(entries, layers),
             })?;
+            self.check_tiering(current, &next)?;
             self.check_fixed_configs(topic, current, &next).map(|()| next)
         };
         self.change_config(ConfigKind::Topics, topic, next, validate_only).await
+    }
+
+    /// A broker without a bucket could not serve what the others have evicted.
+    fn check_tiering(&self, current: &Overrides, next: &Overrides) -> Result<(), Refusal> {
+        check_tiering_change(current, next)?;
+        match self.image.load().remote.brokers_without.first() {
+            Some(broker) if is_tiered(next) && !is_tiered(current) => {
+                Err(Refusal::InvalidConfig(format!(
+                    "Tiered storage needs a bucket on all brokers. Broker {broker} has none, or is \
+                     of an earlier version: upgrade it, and set bucket.url."
+                )))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Refuses to take a config that keeps its records away from an internal topic.
@@ -61,6 +80,10 @@ impl ClusterAdmin {
         next: &Overrides,
     ) -> Result<(), Refusal> {
         let Some(guards) = self.guards_of(topic) else { return Ok(()) };
+        if is_tiered(next) {
+            let reason = format!("{topic} is an internal topic, and stays on the brokers' disks.");
+            return Err(Refusal::InvalidConfig(reason));
+        }
         for (key, value) in guards.fixed_configs {
             let has = |configs: &Overrides| configs.get(*key).is_some_and(|it| it.trim() == *value);
             if has(current) && !has(next) {
@@ -102,9 +125,18 @@ impl ClusterAdmin {
                 }
             };
             check_reconfiguration(before, after)?;
+            self.check_cordon(current, &next)?;
             Ok(next)
         };
         self.change_config(ConfigKind::Brokers, &name, next, validate_only).await
+    }
+
+    /// Checks a new value of `cordoned.log.dirs`. Only the broker itself takes such a change.
+    fn check_cordon(&self, current: &Overrides, next: &Overrides) -> Result<(), Refusal> {
+        let changed = next.get(CORDON_KEY).filter(|text| current.get(CORDON_KEY) != Some(text));
+        let Some(text) = changed else { return Ok(()) };
+        self.image.load().features.allows(MetadataKind::Cordons).map_err(Refusal::InvalidConfig)?;
+        Cordon::parse(text).check(&self.config.log_dirs).map_err(Refusal::InvalidRequest)
     }
 
     /// Changes the configs of a group, which need not exist.

@@ -95,6 +95,7 @@ mod tests {
                 rack: None,
                 shutting_down: false,
                 open_listeners: Vec::new(),
+                log_dirs: Default::default(),
             };
             image.brokers.insert(id, Arc::new(broker));
         }

@@ -19,10 +19,10 @@ use super::admin::{AdminError, ClusterAdmin, create_node};
 use super::configs::is_lost_race;
 
 /// Receives a node's value, and whether an earlier attempt may have succeeded.
-type Editor<'a> = dyn Fn(Option<&[u8]>, bool) -> Result<Edit, AdminError> + Sync + 'a;
+pub(super) type Editor<'a> = dyn Fn(Option<&[u8]>, bool) -> Result<Edit, AdminError> + Sync + 'a;
 
 /// What becomes of a node.
-enum Edit {
+pub(super) enum Edit {
     Keep,
     Put(Vec<u8>),
     Delete,
@@ -30,7 +30,8 @@ enum Edit {
 
 impl ClusterAdmin {
     /// Sets a user's credential of one mechanism, or deletes it if `credential` is `None`. The
-    /// user's other credential and quotas stay. Its delegation tokens go with its last credential.
+    /// user's other credential and quotas stay. Its delegation tokens and the rights of its roles
+    /// go with its last credential.
     ///
     /// # Errors
     /// `RESOURCE_NOT_FOUND` if there is nothing to delete.
@@ -44,6 +45,14 @@ impl ClusterAdmin {
         let is_former = self.image.load().user(user).is_some_and(|it| !has_credential(it));
         if is_former && credential.is_some() {
             self.revoke_tokens(user).await?;
+        }
+        // First, so that an interrupted deletion leaves no roles to a later user of this name.
+        let image = self.image.load();
+        let held = ScramMechanism::ALL.into_iter();
+        let is_last =
+            held.filter(|it| image.scram_credential_id(user, *it).is_some()).eq([mechanism]);
+        if is_last && credential.is_none() {
+            self.retire_from_roles(user).await?;
         }
         let new_id = Uuid::random()
             .map_err(|error| AdminError::new(ErrorCode::UnknownServerError, error.to_string()))?;
@@ -68,6 +77,7 @@ impl ClusterAdmin {
         let verb = if credential.is_some() { "set" } else { "deleted" };
         info!(?user, %mechanism, "{verb} a SCRAM credential");
         if is_gone.load(Ordering::Relaxed) {
+            self.retire_from_roles(user).await?;
             self.revoke_tokens(user).await?;
         }
         Ok(())
@@ -137,7 +147,7 @@ impl ClusterAdmin {
     }
 
     /// Changes a node by compare-and-set, and waits until the image shows that.
-    async fn edit(&self, path: &str, edit: &Editor<'_>) -> Result<(), AdminError> {
+    pub(super) async fn edit(&self, path: &str, edit: &Editor<'_>) -> Result<(), AdminError> {
         let mut may_be_done = false;
         loop {
             let found = self.client.get(path).await?;

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use ottla_common::clock::wall_time_ms;
 use ottla_common::cluster_tree::{
-    ConfigKind, ConfigOverrides, DeletedTopic, MirroredTopic, PartitionState, TopicAssignment,
-    TrashedPartition, TrashedTopic,
+    ConfigKind, ConfigOverrides, DeletedTopic, MirroredTopic, PartitionState, RemoteLog,
+    TopicAssignment, TrashedPartition, TrashedTopic,
 };
 use ottla_common::coordination::client::CoordinationClientError;
 use ottla_common::coordination::protocol::{CoordinationError, NODE_DATA_SIZE_MAX, Op};
@@ -106,6 +106,7 @@ impl ClusterAdmin {
         ops.push(tombstone(topic.id, &topic.name, record.brokers(), purge));
         let data = record.encode();
         if purge {
+            ops.extend(bucket_purge(topic.id, image));
             return ops;
         }
         match data.len() <= NODE_DATA_SIZE_MAX {
@@ -127,6 +128,7 @@ impl ClusterAdmin {
             // A tombstone would delete the logs of a topic that a restored tree has brought back.
             if image.topic_by_id(id).is_none() {
                 ops.push(tombstone(id, &record.name, record.brokers(), true));
+                ops.extend(bucket_purge(id, &image));
             }
             match self.client.multi(ops).await {
                 Ok(_) => {
@@ -177,6 +179,12 @@ pub(super) fn forgetting(id: TopicId, image: &MetadataImage) -> Vec<Op> {
     let record = image.trash.contains_key(&id).then(|| TrashedTopic::path(id));
     let tombstone = image.deleted_topics.contains_key(&id).then(|| DeletedTopic::path(id));
     record.into_iter().chain(tombstone).map(|path| Op::Delete { path, version: None }).collect()
+}
+
+/// Has the controller delete a topic's objects.
+fn bucket_purge(id: TopicId, image: &MetadataImage) -> Option<Op> {
+    let is_needed = image.remote.owner.is_some() && !image.remote.purged.contains(&id);
+    is_needed.then(|| create_node(RemoteLog::purge_path(id), Vec::new()))
 }
 
 fn tombstone(id: TopicId, name: &str, pending: BTreeSet<BrokerId>, purge: bool) -> Op {

@@ -22,6 +22,8 @@
 //!    Such a replica leaves the ISR, unless `min.insync.replicas` needs it. Among equal candidates
 //!    for any election, those with such disks come last.
 //!
+//! With `eligible.leader.replicas.version` 0, no replica becomes eligible.
+//!
 //! Unless rule 3 finds an ISR member that has been running, the controller compares the replicas'
 //! logs before it writes the decision (`recoveries`).
 
@@ -30,12 +32,21 @@ use ottla_common::types::{BrokerId, TopicId};
 use ottla_metadata::eligible::{InSyncAndEligible, eligible_after};
 use ottla_metadata::image::{MetadataImage, PartitionImage};
 
-/// The topic configs that elections depend on.
+/// The topic configs and features that elections depend on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ElectionRules {
     /// `min.insync.replicas`, as configured.
     pub min_insync_replicas: usize,
     pub unclean_allowed: bool,
+    /// Whether the cluster keeps eligible leader replicas.
+    pub keeps_eligible: bool,
+}
+
+impl ElectionRules {
+    /// Members that leave an ISR of fewer than this many become eligible.
+    pub(super) fn eligible_below(self) -> usize {
+        if self.keeps_eligible { self.min_insync_replicas } else { 0 }
+    }
 }
 
 /// The registration of a live broker.
@@ -227,6 +238,9 @@ impl<'a, P: Fn(BrokerId) -> Option<Presence>> PartitionElection<'a, P> {
 
     /// The eligible leader replicas after the ISR changes to `isr` (rules 1 and 5).
     fn eligible(&self, isr: &[BrokerId], rules: ElectionRules) -> Vec<BrokerId> {
+        if !rules.keeps_eligible {
+            return Vec::new();
+        }
         let PartitionImage { replicas, isr: old_isr, elr, .. } = self.partition;
         let old = InSyncAndEligible { isr: old_isr, elr };
         let majority = replicas.len() / 2 + 1;

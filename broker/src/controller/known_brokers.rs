@@ -68,10 +68,15 @@ impl KnownBrokers<'_> {
         let refused =
             |text: String| Err(AdminError::new(ErrorCode::InvalidReplicaAssignment, text));
         if replicas.is_empty() {
-            return refused(format!("Partition {partition} is assigned to no broker."));
+            return refused(
+                "The manual partition assignment includes an empty replica list.".to_owned(),
+            );
         }
-        if replicas.iter().collect::<BTreeSet<_>>().len() != replicas.len() {
-            return refused(format!("Partition {partition} is assigned to one broker twice."));
+        let mut seen = BTreeSet::new();
+        if let Some(twice) = replicas.iter().find(|id| !seen.insert(**id)) {
+            return refused(format!(
+                "The manual partition assignment includes the broker {twice} more than once."
+            ));
         }
         let is_known =
             |id: &&BrokerId| self.image.brokers.contains_key(id) || self.away.contains(id);
@@ -79,6 +84,12 @@ impl KnownBrokers<'_> {
             return refused(format!(
                 "The manual partition assignment includes broker {unknown}, but no such broker is \
                  registered."
+            ));
+        }
+        if let Some(cordoned) = replicas.iter().find(|id| self.image.is_cordoned(**id)) {
+            return refused(format!(
+                "The manual partition assignment includes broker {cordoned}, but all its log \
+                 directories are cordoned."
             ));
         }
         if !replicas.iter().any(|id| self.image.is_electable(*id)) {

@@ -85,12 +85,12 @@ impl PartitionScan<'_> {
         let mut leaders = BTreeSet::new();
         for (number, partition) in (0_i32..).zip(&topic.partitions) {
             let Some(assignment) = finished(partition) else { continue };
-            let min_insync = (self.rules)(&topic.name).min_insync_replicas;
+            let eligible_below = (self.rules)(&topic.name).eligible_below();
             let can_lead = |broker| self.image.is_electable(broker);
             let Ok(state) = reassigned_state(
                 partition,
                 &assignment,
-                min_insync,
+                eligible_below,
                 self.controller_epoch,
                 can_lead,
             ) else {
@@ -161,6 +161,7 @@ fn election_of(topic: &TopicImage, number: i32, decision: ElectionDecision) -> E
 /// Whether something changed that can affect every partition.
 fn rules_for_all_changed(seen: &MetadataImage, image: &MetadataImage) -> bool {
     seen.brokers != image.brokers
+        || seen.features != image.features
         || seen.log_reports != image.log_reports
         || seen.flaws.sentences().len() != image.flaws.sentences().len()
         || seen.default_broker_overrides() != image.default_broker_overrides()
@@ -176,6 +177,7 @@ pub(crate) fn rules_of(config: &BrokerConfig, image: &MetadataImage, topic: &str
         min_insync_replicas: usize::try_from(config.min_insync_replicas).unwrap_or(1),
         // The configs that forbid it may be the ones that are lost.
         unclean_allowed: config.unclean_leader_election_enable && !image.flaws.affect(topic),
+        keeps_eligible: image.features.has_eligible_replicas(),
     }
 }
 

@@ -89,7 +89,14 @@ impl ClusterAdmin {
         wanted: ElectionType,
     ) -> Result<Vec<Op>, AdminError> {
         let refused = |code| AdminError::new(code, String::new());
-        let (topic, partition) = find(image, name, number)?;
+        // Kafka words these differently for elections and for reassignments.
+        let (topic, partition) = find(image, name, number).map_err(|error| {
+            let text = match image.topic(name) {
+                Some(_) => format!("No such partition as {name}-{number}"),
+                None => format!("No such topic as {name}"),
+            };
+            AdminError::new(error.code, text)
+        })?;
         let presence = |id: BrokerId| Presence::of(image, id, topic.id, number);
         let election = PartitionElection::new(partition, image.controller_epoch.value, presence);
         let decision = match wanted {
@@ -179,8 +186,8 @@ impl ClusterAdmin {
             }
         };
         let rules = rules_of(&self.config, image, name);
-        let (min_insync, epoch) = (rules.min_insync_replicas, image.controller_epoch.value);
-        let state = reassigned_state(partition, &placed, min_insync, epoch, |broker| {
+        let (eligible_below, epoch) = (rules.eligible_below(), image.controller_epoch.value);
+        let state = reassigned_state(partition, &placed, eligible_below, epoch, |broker| {
             image.is_electable(broker)
         });
         let state = state.map_err(|NoneInSync| {
@@ -334,6 +341,7 @@ fn check_target(
     if replicas.is_empty() {
         return invalid("an empty replica list.".to_owned());
     }
+    let are_all_cordoned = replicas.iter().all(|broker| image.is_cordoned(*broker));
     for (place, broker) in replicas.iter().enumerate() {
         if replicas.iter().take(place).any(|earlier| earlier == broker) {
             return invalid(format!("the broker {broker} more than once."));
@@ -341,6 +349,11 @@ fn check_target(
         // A replica may stay on a broker that is down.
         if !image.brokers.contains_key(broker) && !partition.replicas.contains(broker) {
             return invalid(format!("broker {broker}, but no such broker is registered."));
+        }
+        // A replica may stay on a cordoned broker, so that two can be drained at once.
+        if image.is_cordoned(*broker) && (are_all_cordoned || !partition.replicas.contains(broker))
+        {
+            return invalid(format!("broker {broker}, but all its log directories are cordoned."));
         }
     }
     let present = target(partition).len();

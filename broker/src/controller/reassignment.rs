@@ -56,7 +56,7 @@ pub fn finished(partition: &PartitionImage) -> Option<PartitionAssignment> {
 pub fn reassigned_state(
     partition: &PartitionImage,
     placed: &PartitionAssignment,
-    min_insync_replicas: usize,
+    eligible_below: usize,
     controller_epoch: i32,
     can_lead: impl Fn(BrokerId) -> bool,
 ) -> Result<Option<PartitionState>, NoneInSync> {
@@ -67,7 +67,7 @@ pub fn reassigned_state(
     let PartitionImage { isr: old_isr, elr, leader, leader_epoch, .. } = partition;
     let isr: Vec<_> = old_isr.iter().copied().filter(|b| replicas.contains(b)).collect();
     let old = InSyncAndEligible { isr: old_isr, elr };
-    let elr = eligible_after(old, &isr, min_insync_replicas, replicas);
+    let elr = eligible_after(old, &isr, eligible_below, replicas);
     if isr.is_empty() && elr.is_empty() {
         return Err(NoneInSync);
     }

@@ -126,7 +126,7 @@ pub(super) fn with_winners(
 ) -> PartitionState {
     let LogComparison { winners: isr, unfit, .. } = comparison;
     let old = InSyncAndEligible { isr: &partition.isr, elr: &partition.elr };
-    let mut elr = eligible_after(old, &isr, rules.min_insync_replicas, &partition.replicas);
+    let mut elr = eligible_after(old, &isr, rules.eligible_below(), &partition.replicas);
     elr.retain(|broker| !unfit.contains(broker));
     PartitionState { leader: isr.first().copied(), isr, elr, ..decided }
 }

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use ottla_common::cluster_tree::{
-    BrokerRegistration, ClusterId, ConfigKind, ConfigOverrides, ControllerEpoch,
+    BrokerRegistration, BucketOwner, ClusterId, ConfigKind, ConfigOverrides, ControllerEpoch,
     ControllerRegistration, InterBrokerSecret, PARENT_PATHS, QuotaEntity, ResourceAcls,
     TreeHistory, TreePath,
 };
@@ -68,6 +68,12 @@ enum RepairError {
          cluster {own}: wrote nothing there. Correct coordinator.connect"
     )]
     OtherCluster { found: String, own: Arc<str> },
+    #[error(
+        "the coordinators at coordinator.connect serve a cluster that was restored from the \
+         bucket, and this broker belongs to the lost one: wrote nothing there. Stop it, and move \
+         its log directories away before it starts again"
+    )]
+    Replaced,
 }
 
 /// How far the tree was repaired, as seen by a broker that knows the lost history.
@@ -138,8 +144,15 @@ impl TreeRepair {
         repaired
     }
 
-    /// Fails if the tree belongs to another cluster. An empty tree gets our cluster ID.
+    /// Fails if the tree belongs to another cluster, or to this one's successor. An empty tree gets
+    /// our cluster ID.
     async fn check_cluster(&self, known: &MetadataImage) -> Result<(), RepairError> {
+        let owner = self.client.get(BucketOwner::PATH).await?;
+        let owner = owner.and_then(|(data, _)| BucketOwner::decode(&data).ok());
+        let incarnation = known.remote.owner.map_or(0, |owner| owner.incarnation);
+        if owner.is_some_and(|it| it.is_restoring || it.incarnation > incarnation) {
+            return Err(RepairError::Replaced);
+        }
         let Some(own) = &known.cluster_id else { return Ok(()) };
         let Some((data, _)) = self.client.get(ClusterId::PATH).await? else {
             self.client.ensure("/cluster").await?;
@@ -161,6 +174,9 @@ impl TreeRepair {
         let acl_parents = known.acl_node_versions.keys().flat_map(ResourceAcls::parents);
         for path in acl_parents.collect::<BTreeSet<_>>() {
             self.client.ensure(&path).await?;
+        }
+        if !known.role_node_versions.is_empty() {
+            self.client.ensure(ottla_common::cluster_tree::StoredRole::PARENT).await?;
         }
         for _ in 0..ROUNDS_MAX {
             let tree = self.tree().await?;

@@ -53,6 +53,24 @@ impl ClusterAdmin {
         }
     }
 
+    /// The records of the brokers that are down, but not unregistered. One that cannot be decoded
+    /// is empty.
+    pub(crate) async fn stopped_brokers(
+        &self,
+        image: &MetadataImage,
+    ) -> Result<Vec<(BrokerId, BrokerDirectories)>, AdminError> {
+        let names = self.client.children(BrokerDirectories::PARENT).await?;
+        let known = names.iter().filter_map(|name| name.parse().ok().map(BrokerId));
+        let down: Vec<BrokerId> = known.filter(|id| !image.brokers.contains_key(id)).collect();
+        let mut stopped = Vec::new();
+        for id in down {
+            if let Some((data, _)) = self.client.get(&BrokerDirectories::path(id)).await? {
+                stopped.push((id, BrokerDirectories::decode(&data).unwrap_or_default()));
+            }
+        }
+        Ok(stopped)
+    }
+
     /// Those of `brokers` that were unregistered. A broker that is merely down still has the znode
     /// of its log directories.
     pub(super) async fn removed_among(

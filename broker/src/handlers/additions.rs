@@ -1,12 +1,14 @@
 //! Picks the handler for the APIs that also carry Ottla's own requests. The table of these requests
 //! is in `ottla_protocol::additions`, and each has a file in `additions/`.
 
+mod bucket;
 mod catch_up;
 mod history;
 mod mirror;
 mod mirror_peer;
 mod purge;
 mod registry_log;
+mod roles;
 mod traffic;
 mod trash;
 
@@ -27,6 +29,8 @@ pub(super) fn describe_cluster(context: Context, request: DescribeClusterRequest
         Some(OwnRequest::CatchUp) => catch_up::handle(context, request),
         Some(OwnRequest::History) => history::handle(context, request),
         Some(OwnRequest::Traffic) => traffic::handle(&context, &request),
+        Some(OwnRequest::Bucket) => bucket::handle(&context, &request),
+        Some(OwnRequest::Roles) => roles::handle(context, &request),
         // Without a wildcard, so that a new request does not compile without a handler.
         Some(OwnRequest::Trash | OwnRequest::Purge) | None => ordinary(&context, &request),
     }
@@ -49,5 +53,5 @@ fn find(context: &Context, carrier: ApiKey, fields: &[UnknownTaggedField]) -> Op
 
 /// Answers as a broker that knows none of the request's tagged fields.
 fn ordinary(context: &Context, request: &DescribeClusterRequest) -> Served {
-    Served::Now(context.reply(super::describe_cluster::handle(context, request)))
+    super::describe_cluster::serve(context, request)
 }

@@ -7,6 +7,7 @@
 //!   one cancels it.
 //! - A replica that is not on this broker yet will be created in the directory. The response is
 //!   still REPLICA_NOT_AVAILABLE, or UNKNOWN_TOPIC_OR_PARTITION if the partition does not exist.
+//! - A cordoned directory is INVALID_REPLICA_ASSIGNMENT.
 //!
 //! Version notes: 2 flexible.
 //!
@@ -39,11 +40,14 @@ pub(crate) async fn handle(
         let mut results: BTreeMap<KafkaString, Vec<_>> = BTreeMap::new();
         for dir in &request.dirs {
             let path = Path::new(&*dir.path);
+            let mut dirs = context.parts.replicas.logs().dirs().iter();
+            let is_cordoned = dirs.any(|dir| dir.path() == path && dir.is_cordoned());
             for topic in &dir.topics {
                 let partitions =
                     topic.partitions.iter().map(|number| {
                         let name = TopicPartition::new(&*topic.name, *number);
                         let moved = match allowed {
+                            true if is_cordoned => Err(ErrorCode::InvalidReplicaAssignment),
                             true => context.parts.replicas.move_to_dir(&name, path),
                             false => Err(ErrorCode::ClusterAuthorizationFailed),
                         };

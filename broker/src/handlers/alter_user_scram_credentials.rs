@@ -14,6 +14,7 @@
 
 use ottla_common::cluster_tree::DEFAULT_ENTITY;
 use ottla_common::scram::{ITERATIONS, ScramCredential, ScramMechanism};
+use ottla_metadata::features::MetadataKind;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::alter_user_scram_credentials::request::ScramCredentialUpsertion;
 use ottla_protocol::messages::alter_user_scram_credentials::response;
@@ -64,6 +65,10 @@ pub(crate) async fn handle(
         } else if duplicates.contains(change.user) {
             let text = "A user credential cannot be altered twice in the same request";
             Err(AdminError::new(ErrorCode::DuplicateResource, text))
+        } else if let (Some(_), Err(text)) =
+            (change.upsertion, context.image.features.allows(MetadataKind::ScramUsers))
+        {
+            Err(AdminError::new(ErrorCode::UnsupportedVersion, text))
         } else {
             alter(&context, change).await
         };

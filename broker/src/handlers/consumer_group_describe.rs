@@ -11,7 +11,6 @@
 //! Missing: nothing.
 
 use ottla_groups::decision::GroupError;
-use ottla_metadata::features::GROUP_VERSION;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::consumer_group_describe::response::DescribedGroup;
 use ottla_protocol::messages::consumer_group_describe::{
@@ -35,7 +34,7 @@ pub(crate) fn handle(
         asking.as_ref().map_or(i32::MIN, |asking| asking.authorized_operations(Resource::Group(id)))
     };
     let looking = request.group_ids.iter().map(|id| {
-        let pending = if context.image.features.level(GROUP_VERSION) < 1 {
+        let pending = if !context.offers_consumer_groups() {
             Err(ErrorCode::UnsupportedVersion)
         } else if id.is_empty() {
             Err(ErrorCode::InvalidGroupId)

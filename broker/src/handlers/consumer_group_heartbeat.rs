@@ -14,7 +14,6 @@
 use ottla_groups::assignors::Assignment;
 use ottla_groups::consumer::heartbeat::HeartbeatResult;
 use ottla_groups::decision::{GroupClient, GroupError};
-use ottla_metadata::features::GROUP_VERSION;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::consumer_group_heartbeat::response::{
     Assignment as AssignmentResponse, TopicPartitions,
@@ -64,7 +63,7 @@ fn heartbeat(
 }
 
 fn authorize(context: &Context, request: &ConsumerGroupHeartbeatRequest) -> Result<(), ErrorCode> {
-    if context.image.features.level(GROUP_VERSION) < 1 {
+    if !context.offers_consumer_groups() {
         return Err(ErrorCode::UnsupportedVersion);
     }
     if !context.is_authorized(Operation::Read, Resource::Group(&request.group_id)) {

@@ -4,7 +4,9 @@
 //! - Validates each ACL independently. One that exists already succeeds. The ACLs of one resource
 //!   pattern take effect together.
 //! - INVALID_REQUEST for a Deny that can never apply, which Kafka stores: its author would rely on
-//!   it. Such an Allow is stored, with a warning in the log.
+//!   it. Such an Allow is stored, with a warning in the log. The same holds for a role that does
+//!   not exist, and for a group while a broker reads no groups.
+//! - UNSUPPORTED_VERSION for a group or a role while a broker of an older release runs.
 //! - Replies when all live brokers enforce the ACLs.
 //! - POLICY_VIOLATION for a request with too many ACLs, and for a pattern whose ACLs outgrow a
 //!   znode. SECURITY_DISABLED without an authorizer.
@@ -18,6 +20,8 @@ use std::collections::BTreeMap;
 use ottla_common::acl::{
     AclBinding, AclEntry, HostPattern, PatternType, Permission, ResourcePattern, ResourceType,
 };
+use ottla_metadata::features::MetadataKind;
+use ottla_metadata::image::MetadataImage;
 use ottla_metadata::limits::{ACL_CHANGES_MAX, ACL_FIELD_SIZE_MAX};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::create_acls::request::AclCreation;
@@ -47,7 +51,14 @@ async fn create(
         let text = format!("A request may create at most {ACL_CHANGES_MAX} ACLs.");
         return Err(AdminError::new(ErrorCode::PolicyViolation, text));
     }
-    let acls: Vec<_> = creations.iter().map(binding).collect();
+    let ranges = context.image.features.allows(MetadataKind::AclsForAddressRanges);
+    let checked = |asked: &AclCreation| match &ranges {
+        Err(text) if asked.host.contains('/') => {
+            Err(AdminError::new(ErrorCode::UnsupportedVersion, text.clone()))
+        }
+        _ => binding(asked, &context.image),
+    };
+    let acls: Vec<_> = creations.iter().map(checked).collect();
     let mut by_pattern: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for acl in acls.iter().flatten() {
         by_pattern.entry(acl.pattern.clone()).or_default().push(acl.entry.clone());
@@ -66,7 +77,7 @@ async fn create(
     Ok(errors.map(result).collect())
 }
 
-fn binding(asked: &AclCreation) -> Result<AclBinding, AdminError> {
+fn binding(asked: &AclCreation, image: &MetadataImage) -> Result<AclBinding, AdminError> {
     let invalid = |text| AdminError::new(ErrorCode::InvalidRequest, text);
     let texts = [&asked.resource_name, &asked.principal, &asked.host];
     if texts.iter().any(|text| text.len() > ACL_FIELD_SIZE_MAX) {
@@ -92,9 +103,28 @@ fn binding(asked: &AclCreation) -> Result<AclBinding, AdminError> {
             return Err(invalid(format!("This Deny would never apply: {flaw}.")));
         }
         (Some(flaw), Permission::Allow) => tracing::warn!(%acl, "an ACL will never apply: {flaw}"),
-        (None, _) => {}
+        (None, _) => check_enforced(&acl, image)?,
     }
     Ok(acl)
+}
+
+/// Checks that every broker would apply an ACL for a group or a role.
+fn check_enforced(acl: &AclBinding, image: &MetadataImage) -> Result<(), AdminError> {
+    let Some(obstacle) = image.acl_obstacle(&acl.entry.principal) else { return Ok(()) };
+    match (image.membership_support.older_broker(), acl.entry.permission) {
+        (Some(cause), _) => {
+            let text = format!("This ACL cannot be used yet: {cause}.");
+            Err(AdminError::new(ErrorCode::UnsupportedVersion, text))
+        }
+        (None, Permission::Deny) => {
+            let text = format!("This Deny would not apply: {obstacle}.");
+            Err(AdminError::new(ErrorCode::InvalidRequest, text))
+        }
+        (None, Permission::Allow) => {
+            tracing::warn!(%acl, "an ACL does not apply yet: {obstacle}");
+            Ok(())
+        }
+    }
 }
 
 fn result(error: Option<&AdminError>) -> AclCreationResult {

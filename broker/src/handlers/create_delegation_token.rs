@@ -2,7 +2,7 @@
 //!
 //! Behaviour:
 //! - Creates a token with which clients log in as its owner. All live brokers accept it when this
-//!   one replies.
+//!   one replies. It carries no groups, and records whether its owner can have any.
 //! - DELEGATION_TOKEN_REQUEST_NOT_ALLOWED for anonymous clients and those that logged in with a
 //!   token, DELEGATION_TOKEN_AUTH_DISABLED without `delegation.token.secret.key`,
 //!   INVALID_PRINCIPAL_TYPE for an owner or renewer that is no `User`, INVALID_REQUEST for a token
@@ -12,11 +12,13 @@
 //!
 //! Missing: nothing.
 
+use ottla_common::acl::LoginGroups;
 use ottla_common::clock::wall_time_ms;
 use ottla_common::cluster_tree::DelegationToken;
 use ottla_common::principal::{Principal, USER};
 use ottla_common::scram::ScramMechanism;
 use ottla_common::types::Uuid;
+use ottla_metadata::features::MetadataKind;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::create_delegation_token::{
     CreateDelegationTokenRequest, CreateDelegationTokenResponse,
@@ -73,6 +75,9 @@ async fn create(
     request: &CreateDelegationTokenRequest,
 ) -> Result<(DelegationToken, Vec<u8>), ErrorCode> {
     let key = admit(context)?;
+    if context.image.features.allows(MetadataKind::DelegationTokens).is_err() {
+        return Err(ErrorCode::UnsupportedVersion);
+    }
     let requester = context.connection.identity().principal.clone();
     if owner != requester
         && !context.is_authorized(Operation::CreateTokens, Resource::User(&owner.to_string()))
@@ -87,6 +92,8 @@ async fn create(
     let max_at_ms = now_ms.saturating_add(limited(request.max_lifetime_ms, config.lifetime_max_ms));
     let token = DelegationToken {
         id: Uuid::random().map_err(|_| ErrorCode::UnknownServerError)?.to_string(),
+        has_no_groups: owner == requester
+            && *context.connection.groups.load_full() == LoginGroups::None,
         owner,
         requester,
         renewers: renewers.iter().map(|one| Principal::user(one.principal_name.as_str())).collect(),

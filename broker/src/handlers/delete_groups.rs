@@ -66,15 +66,9 @@ fn result(
     if error.is_none() {
         context.audit(Operation::Delete, Resource::Group(&group_id), || Value::Null);
     }
-    let message = match error {
-        Some(ErrorCode::GroupIdNotFound) => Some(format!("Group {group_id} not found.")),
-        Some(ErrorCode::NonEmptyGroup) => Some("The group is not empty.".to_owned()),
-        _ => None,
-    };
     DeletableGroupResult {
         group_id,
         error_code: error.unwrap_or(ErrorCode::None).code(),
-        error_message: message.map(Into::into),
         ..DeletableGroupResult::default()
     }
 }

@@ -8,6 +8,7 @@
 //!   The low watermark in the response is the lowest of their log start offsets.
 //! - Internal topics are INVALID_TOPIC_EXCEPTION; a compacted topic without the cleanup policy
 //!   `delete` is POLICY_VIOLATION.
+//! - For a tiered partition, first moves the start in its pointer. That needs no bucket.
 //! - During the hold after an adoption, first notes the offset in the tree.
 //!
 //! Version notes: 2 flexible.
@@ -59,7 +60,7 @@ pub(crate) async fn handle(
     let mut deleted = Vec::with_capacity(begun.len());
     for deletion in begun {
         deleted.push(match deletion {
-            Ok(deletion) => deletion.delete(commit_deadline).await,
+            Ok(deletion) => deletion.delete(&context, commit_deadline).await,
             Err(error) => Err(error),
         });
     }
@@ -115,7 +116,11 @@ impl Deletion {
     }
 
     /// Returns the new log start offset.
-    async fn delete(self, deadline: Instant) -> Result<(Arc<Partition>, i64), ErrorCode> {
+    async fn delete(
+        self,
+        context: &Context,
+        deadline: Instant,
+    ) -> Result<(Arc<Partition>, i64), ErrorCode> {
         let Self { partition, offset, uncommitted_end } = self;
         if let Some((end, leader_epoch)) = uncommitted_end.filter(|(end, _)| offset <= *end) {
             let awaited = if offset == ALL_COMMITTED { end } else { offset };
@@ -123,6 +128,8 @@ impl Deletion {
             // deleted.
             let _ = partition.committed(awaited, leader_epoch, deadline).await;
         }
+        let offset = if offset == ALL_COMMITTED { partition.high_watermark() } else { offset };
+        context.parts.tiering.move_start(&partition, offset).await?;
         let start = partition.delete_records_before(offset)?;
         Ok((partition, start))
     }

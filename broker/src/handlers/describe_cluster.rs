@@ -5,20 +5,77 @@
 //!   client's listener.
 //! - A broker that cannot reach the coordinators adds the age of its metadata (`metadata_age`).
 //!
-//! Version notes: 1 endpoint type (KIP-919): brokers know only brokers; 2 fenced brokers: there are
-//! none, since a broker is either registered or absent.
+//! Version notes: 1 endpoint type (KIP-919): brokers know only brokers; 2 fenced brokers
+//! (KIP-1073): those that are down and not unregistered, with their last addresses. The list comes
+//! from the coordinators; if they do not answer, the request fails.
 //!
 //! Missing: nothing.
 
+use std::time::Duration;
+
+use ottla_common::cluster_tree::BrokerDirectories;
+use ottla_common::types::BrokerId;
 use ottla_protocol::messages::describe_cluster::response::DescribeClusterBroker;
 use ottla_protocol::messages::describe_cluster::{DescribeClusterRequest, DescribeClusterResponse};
 use ottla_protocol::{ErrorCode, metadata_age, open_listeners};
 
+use super::Served;
 use super::shared::context::Context;
 
 /// The endpoint types of KIP-919.
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
+
+/// How long a request for fenced brokers waits for the coordinators.
+const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Answers a client, which may ask for fenced brokers too.
+pub(super) fn serve(context: &Context, request: &DescribeClusterRequest) -> Served {
+    let mut response = handle(context, request);
+    // The tools of release 0.1.0 always ask for fenced brokers, and would show them as up.
+    let software = context.connection.client_software.get();
+    let is_old_tool = software.is_some_and(|it| it.name == "ottla" && it.version == "0.1.0");
+    if !request.include_fenced_brokers || is_old_tool || response.error_code != 0 {
+        return Served::Now(context.reply(response));
+    }
+    let context = context.clone();
+    Served::Later(Box::pin(async move {
+        let stopped = context.parts.admin.stopped_brokers(&context.image);
+        if let Ok(Ok(stopped)) = tokio::time::timeout(COORDINATOR_TIMEOUT, stopped).await {
+            let listener = &context.connection.listener;
+            let fenced =
+                stopped.into_iter().filter_map(|(id, record)| fenced(id, &record, listener));
+            response.brokers.extend(fenced);
+            response.brokers.sort_by_key(|broker| broker.broker_id);
+        } else {
+            let text = "Only the coordinators know the fenced brokers, and they do not answer.";
+            response.error_code = ErrorCode::RequestTimedOut.code();
+            response.error_message = Some(text.into());
+        }
+        context.reply(response)
+    }))
+}
+
+/// `None` if the broker did not have the client's listener. Release 0.1 recorded no addresses.
+fn fenced(
+    id: BrokerId,
+    record: &BrokerDirectories,
+    listener: &str,
+) -> Option<DescribeClusterBroker> {
+    let (host, port) = match record.addresses.get(listener) {
+        Some((host, port)) => (host.as_str(), i32::from(*port)),
+        None if record.addresses.is_empty() => ("", -1),
+        None => return None,
+    };
+    Some(DescribeClusterBroker {
+        broker_id: id.0,
+        host: host.into(),
+        port,
+        rack: record.rack.as_deref().map(Into::into),
+        is_fenced: true,
+        ..DescribeClusterBroker::default()
+    })
+}
 
 pub(crate) fn handle(
     context: &Context,

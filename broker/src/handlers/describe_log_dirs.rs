@@ -10,7 +10,7 @@
 //! Version notes: 2 flexible; 3 an error for the whole response; 4 volumes (KIP-827); 5 whether a
 //! directory takes no new replicas.
 //!
-//! Missing: cordoned directories.
+//! Missing: nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -92,6 +92,7 @@ fn describe<'a>(
 ) -> DescribeLogDirsResult {
     let result = DescribeLogDirsResult {
         log_dir: dir.path().to_string_lossy().into_owned().into(),
+        is_cordoned: dir.is_cordoned(),
         ..DescribeLogDirsResult::default()
     };
     if dir.offline_reason().is_some() {

@@ -6,26 +6,32 @@
 //!   observers. Offsets are records of the ensemble's log, epochs its terms.
 //! - Any other partition is UNKNOWN_TOPIC_OR_PARTITION. An ensemble that does not answer is
 //!   COORDINATOR_NOT_AVAILABLE.
-//! - A voter's log end offset is the one that the leader knows; -1 if unknown.
+//! - A voter's log end offset is the one that the leader knows; -1 if unknown. Each broker is
+//!   asked for its own offset and times, and has -1 if it does not answer. Its directory ID is that
+//!   of its first log directory.
 //!
 //! Version notes: 1 times; 2 the voters' endpoints, and messages.
 //!
-//! Missing: the time of a voter's last fetch, which is -1 except for the leader; directory IDs.
+//! Missing: the time of a voter's last fetch, which is -1 except for the leader; the
+//! directory IDs of coordinators.
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use ottla_common::clock::wall_time_ms;
 use ottla_common::coordination::protocol::admin::MemberInfo;
-use ottla_common::types::MemberId;
+use ottla_common::types::{BrokerId, MemberId, Uuid};
 use ottla_metadata::ensemble::{Ensemble, ask};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::describe_quorum::response::{
     Listener, Node, PartitionData, ReplicaState, TopicData,
 };
 use ottla_protocol::messages::describe_quorum::{DescribeQuorumRequest, DescribeQuorumResponse};
+use tokio::time::timeout;
 
 use super::shared::authorization::{Operation, Resource};
 use super::shared::context::Context;
+use crate::peers::Purpose;
 
 /// Kafka's name for the metadata log.
 const METADATA_TOPIC: &str = "__cluster_metadata";
@@ -33,10 +39,13 @@ const METADATA_TOPIC: &str = "__cluster_metadata";
 /// How long to wait for a coordinator's answer.
 const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The listener name of the coordinators' endpoints.
-const LISTENER: &str = "COORDINATOR";
+/// How long to wait for another broker, which asks the coordinators too.
+const BROKER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The first version with the voters' endpoints.
+/// The listener name of the coordinators' endpoints: the usual one of Kafka's voters.
+const LISTENER: &str = "CONTROLLER";
+
+/// The first version with the voters' endpoints, and with directory IDs.
 const NODES_FROM: i16 = 2;
 
 pub(crate) async fn handle(
@@ -62,9 +71,15 @@ pub(crate) async fn handle(
     if !matches!(asked.as_slice(), [(name, numbers)] if is_it(name, numbers)) {
         return unknown(&asked);
     }
+    // Before the coordinators, so that no broker seems to be ahead of them.
+    let brokers = join_all(context.image.brokers.keys().map(|id| broker(&context, *id, &request)));
+    let mut brokers = brokers.await;
+    if context.version() < NODES_FROM {
+        brokers.iter_mut().for_each(|broker| broker.replica_directory_id = Uuid::default());
+    }
     let login = context.parts.admin.coordinator_login();
     match ask(&context.parts.admin.coordinator_addresses(), login, COORDINATOR_TIMEOUT).await {
-        Ok(ensemble) => describe(&context, &ensemble),
+        Ok(ensemble) => describe(&context, &ensemble, brokers),
         Err(error) => {
             tracing::warn!(%error, "cannot get the state of the coordinators");
             refused(ErrorCode::CoordinatorNotAvailable)
@@ -89,7 +104,40 @@ fn replica_id(id: MemberId) -> i32 {
     i32::try_from(id.0).unwrap_or(i32::MAX)
 }
 
-fn describe(context: &Context, ensemble: &Ensemble) -> DescribeQuorumResponse {
+/// How far a broker has followed the coordinators.
+async fn broker(context: &Context, id: BrokerId, request: &DescribeQuorumRequest) -> ReplicaState {
+    let (parts, replica_id) = (&context.parts, id.0);
+    let state = |log_end_offset, time_ms| ReplicaState {
+        replica_id,
+        log_end_offset,
+        last_fetch_timestamp: time_ms,
+        last_caught_up_timestamp: time_ms,
+        ..ReplicaState::default()
+    };
+    if id == parts.broker_id {
+        let since_contact = i64::try_from(parts.admin.since_contact().as_millis());
+        let contact_ms = wall_time_ms().saturating_sub(since_contact.unwrap_or(i64::MAX));
+        let directory = parts.replicas.logs().dirs().first().map(|dir| dir.id());
+        let replica_directory_id = directory.unwrap_or_default();
+        return ReplicaState { replica_directory_id, ..state(context.image.zxid.0, contact_ms) };
+    }
+    // A request from another broker is part of its fan-out, and must not fan out again.
+    if context.connection.peer_broker.get().is_some() {
+        return state(-1, -1);
+    }
+    let peers = parts.peers.for_purpose(Purpose::Handlers);
+    let answer = timeout(BROKER_TIMEOUT, peers.send(id, request)).await;
+    let topics = answer.into_iter().flatten().flat_map(|response| response.topics);
+    let observers = topics.flat_map(|topic| topic.partitions).flat_map(|it| it.observers);
+    // Learners come first, and may have the same ID.
+    observers.rev().find(|it| it.replica_id == replica_id).unwrap_or_else(|| state(-1, -1))
+}
+
+fn describe(
+    context: &Context,
+    ensemble: &Ensemble,
+    brokers: Vec<ReplicaState>,
+) -> DescribeQuorumResponse {
     let Ensemble { members, status } = ensemble;
     let now_ms = wall_time_ms();
     let state = |(id, member): (&MemberId, &MemberInfo)| {
@@ -106,11 +154,6 @@ fn describe(context: &Context, ensemble: &Ensemble) -> DescribeQuorumResponse {
     };
     let voters = members.members.iter().filter(|(_, member)| !member.is_learner).map(state);
     let learners = members.members.iter().filter(|(_, member)| member.is_learner).map(state);
-    let brokers = context.image.brokers.keys().map(|id| ReplicaState {
-        replica_id: id.0,
-        log_end_offset: -1,
-        ..ReplicaState::default()
-    });
     let partition = PartitionData {
         partition_index: 0,
         leader_id: members.leader_id.map_or(-1, replica_id),

@@ -6,12 +6,15 @@
 //! - A topic that the client may not describe is omitted if no topic is named. If named, it gets
 //!   TOPIC_AUTHORIZATION_FAILED, whether or not it exists.
 //! - The cursor names the first topic, which may have been deleted since, and its first partition.
+//! - A partition without a leader has no ISR, as in Kafka. The ISR members that the tree keeps are
+//!   listed in the ELR and the last known ELR. A replica that has crashed is left out of the ELR.
 //!
-//! Missing: the last known eligible leader replicas, which are not stored; the list is empty.
+//! Missing: nothing.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use ottla_common::cluster_tree::LogHistory;
 use ottla_common::topic_name::is_valid_name;
 use ottla_metadata::image::{PartitionImage, TopicImage};
 use ottla_protocol::ErrorCode;
@@ -152,7 +155,17 @@ fn partition(
     partition_index: i32,
     image: &PartitionImage,
 ) -> DescribeTopicPartitionsResponsePartition {
-    let view = PartitionView::new(context, &topic.name, partition_index, image);
+    let mut view = PartitionView::new(context, &topic.name, partition_index, image);
+    let (mut eligible, mut last_known) = (image.elr.clone(), Vec::new());
+    let (leader, _) = context.elected(&topic.name, partition_index, image);
+    if leader.is_none() && context.image.features.has_eligible_replicas() {
+        last_known = std::mem::take(&mut view.isr);
+        eligible.extend(image.isr.iter().filter(|id| !image.elr.contains(id)));
+        eligible.retain(|id| {
+            let log = context.image.reported_log(*id, topic.id, partition_index);
+            log.is_none_or(|it| it.history != LogHistory::Recovered && it.lost_from.is_none())
+        });
+    }
     DescribeTopicPartitionsResponsePartition {
         error_code: view.error.code(),
         partition_index,
@@ -160,8 +173,8 @@ fn partition(
         leader_epoch: view.leader_epoch,
         replica_nodes: view.replicas,
         isr_nodes: view.isr,
-        eligible_leader_replicas: Some(numbers(&image.elr)),
-        last_known_elr: Some(Vec::new()),
+        eligible_leader_replicas: Some(numbers(&eligible)),
+        last_known_elr: Some(last_known),
         offline_replicas: view.offline,
         ..DescribeTopicPartitionsResponsePartition::default()
     }

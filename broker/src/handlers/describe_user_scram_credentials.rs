@@ -39,11 +39,11 @@ pub(crate) fn handle(
         if duplicates.contains(name) {
             let text =
                 "Cannot describe SCRAM credentials for the same user twice in a single request";
-            return failed(name, ErrorCode::DuplicateResource, text);
+            return failed(name, ErrorCode::DuplicateResource, &about(text, name));
         }
         described(context, name).unwrap_or_else(|| {
             let text = "Attempt to describe a user credential that does not exist";
-            failed(name, ErrorCode::ResourceNotFound, text)
+            failed(name, ErrorCode::ResourceNotFound, &about(text, name))
         })
     };
     let results = if names.is_empty() {
@@ -52,6 +52,11 @@ pub(crate) fn handle(
         names.iter().map(named).collect()
     };
     DescribeUserScramCredentialsResponse { results, ..Default::default() }
+}
+
+/// A message with the user's name, which is cut off where a response could not hold it.
+fn about(text: &str, name: &str) -> String {
+    format!("{text}: {name:.1024}")
 }
 
 fn described(context: &Context, name: &str) -> Option<UserResult> {

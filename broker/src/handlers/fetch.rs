@@ -20,6 +20,8 @@
 //! - Supports incremental sessions (KIP-227). Records are not copied: the response refers to the
 //!   log's files.
 //! - Records that are not in the page cache are loaded into it first, on another thread.
+//! - Records that are only in the bucket are downloaded meanwhile; the other partitions of the
+//!   fetch do not wait for them.
 //! - With a filter in a tagged field, it is a search ([`search`]).
 //!
 //! Version notes: 5 log start offset; 7 sessions; 9 leader epochs (KIP-320); 10 zstd; 11 rack and

@@ -6,19 +6,25 @@
 //! - If there is no such offset, returns offset -1 without an error.
 //! - Records that were acknowledged with `acks=1` count. If they are not on disk yet, the reply
 //!   waits briefly for that.
+//! - The lookup happens when the connection's earlier responses have left. It may see the effects
+//!   of later requests too.
 //! - A partition that is listed twice is INVALID_REQUEST.
+//! - With the replica ID -2, every replica answers from its own log, and from the bucket.
 //!
 //! Version notes: 2 isolation level; 4 leader epochs; 5 OFFSET_NOT_AVAILABLE; 6 flexible; 7 largest
 //! timestamp -3 (KIP-734); 8 earliest local -4 (KIP-405); 9 latest tiered -5 (KIP-1005); 10
 //! timeout; 11 earliest pending upload -6 (KIP-1023). A special timestamp below its version is
 //! UNSUPPORTED_VERSION.
 //!
-//! Missing: tiered storage, hence -5 and -6 find nothing.
+//! Missing: `timeout_ms`; a lookup in the bucket waits `remote.list.offsets.request.timeout.ms`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use ottla_common::tasks;
+use ottla_common::types::TopicPartition;
 use ottla_metadata::limits::TAIL_COMMIT_TIMEOUT;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::list_offsets::request::{ListOffsetsPartition, ListOffsetsTopic};
@@ -37,23 +43,60 @@ use crate::replication::partition::{Isolation, Partition, TimestampedOffset};
 /// The special timestamps, each with the first version that supports it.
 const SPECIAL_TIMESTAMPS: [(i64, i16); 6] = [(-1, 1), (-2, 1), (-3, 7), (-4, 8), (-5, 9), (-6, 11)];
 
+const DEBUGGING_REPLICA_ID: i32 = -2;
+
 /// The first version that knows the error for a new leader without a known high watermark.
 const OFFSET_NOT_AVAILABLE_FROM: i16 = 5;
 
 pub(crate) fn handle(context: Context, request: ListOffsetsRequest) -> Result<Reply, Close> {
-    // Request all flushes before waiting for any of them.
-    let uncommitted = uncommitted(&context, &request);
-    if uncommitted.is_empty() {
-        return context.reply(list(&context, &request));
-    }
-    let deadline = Instant::now() + TAIL_COMMIT_TIMEOUT;
+    // Deferred until the earlier responses are sent. Java's consumer overwrites its high watermark
+    // with this result, so a stale one makes its lag negative and stalls Kafka Streams.
     Ok(Reply::Later(Box::pin(async move {
+        // Request all flushes before waiting for any of them.
+        let uncommitted = uncommitted(&context, &request);
+        let remote = remote_lookups(&context, &request);
+        let deadline = Instant::now() + TAIL_COMMIT_TIMEOUT;
         for (partition, (end_offset, leader_epoch)) in uncommitted {
             // If it fails or times out, the response still contains what is committed by then.
             let _ = partition.committed(end_offset, leader_epoch, deadline).await;
         }
-        context.answer().encode(list(&context, &request))
+        let failures = ottla_bucket::bucket::each(remote).await.into_iter().flatten().collect();
+        context.answer().encode(list(&context, &request, &failures))
     })))
+}
+
+/// Why lookups in the bucket have failed.
+type Failures = BTreeMap<TopicPartition, ErrorCode>;
+
+/// Loads for the lookups that need the bucket. They share one deadline.
+fn remote_lookups(
+    context: &Context,
+    request: &ListOffsetsRequest,
+) -> Vec<BoxFuture<'static, Option<(TopicPartition, ErrorCode)>>> {
+    let timeout = Duration::from_millis(context.parts.config.bucket.list_offsets_timeout_ms);
+    let is_debugging = request.replica_id == DEBUGGING_REPLICA_ID;
+    let (deadline, mut lookups) = (Instant::now() + timeout, Vec::new());
+    for topic in &request.topics {
+        for asked in
+            topic.partitions.iter().filter(|it| matches!(it.timestamp, 0.. | MAX_TIMESTAMP))
+        {
+            let (found, timestamp) = (
+                context.parts.replicas.partition(&topic.name, asked.partition_index),
+                asked.timestamp,
+            );
+            if found.is_ok_and(|it| (is_debugging || it.is_leader()) && it.has_remote_part())
+                && let Ok(partition) = find_partition(context, &topic.name, asked)
+            {
+                lookups.push(Box::pin(async move {
+                    let prepared =
+                        tokio::time::timeout_at(deadline, partition.prepare_lookup(timestamp));
+                    let error = prepared.await.unwrap_or(Err(ErrorCode::RequestTimedOut)).err()?;
+                    Some((partition.topic_partition().clone(), error))
+                }) as _);
+            }
+        }
+    }
+    lookups
 }
 
 /// The partitions whose high watermark may be behind records acknowledged with `acks=1` only
@@ -78,16 +121,24 @@ fn uncommitted(
     uncommitted
 }
 
-fn list(context: &Context, request: &ListOffsetsRequest) -> ListOffsetsResponse {
+fn list(
+    context: &Context,
+    request: &ListOffsetsRequest,
+    failures: &Failures,
+) -> ListOffsetsResponse {
     let mut asked = request.topics.iter().flat_map(|topic| &topic.partitions);
     if asked.any(|asked| matches!(asked.timestamp, 0.. | MAX_TIMESTAMP)) {
         // These read old parts of the logs. Another thread serves this one's connections meanwhile.
-        return tasks::block_in_place(|| look_up(context, request));
+        return tasks::block_in_place(|| look_up(context, request, failures));
     }
-    look_up(context, request)
+    look_up(context, request, failures)
 }
 
-fn look_up(context: &Context, request: &ListOffsetsRequest) -> ListOffsetsResponse {
+fn look_up(
+    context: &Context,
+    request: &ListOffsetsRequest,
+    failures: &Failures,
+) -> ListOffsetsResponse {
     let isolation = Isolation::from_wire(request.isolation_level);
     let duplicates = duplicates(&request.topics);
     let topics = request.topics.iter().map(|topic| ListOffsetsTopicResponse {
@@ -100,6 +151,14 @@ fn look_up(context: &Context, request: &ListOffsetsRequest) -> ListOffsetsRespon
                     duplicates.contains(&(topic.name.as_str(), asked.partition_index));
                 let found = if is_duplicate {
                     Err(ErrorCode::InvalidRequest)
+                } else if !failures.is_empty()
+                    && let Some(error) = failures
+                        .get(&TopicPartition::new(topic.name.as_str(), asked.partition_index))
+                {
+                    Err(*error)
+                } else if request.replica_id == DEBUGGING_REPLICA_ID {
+                    let partition = find_partition(context, &topic.name, asked);
+                    partition.and_then(|partition| partition.list_own_offset(asked.timestamp))
                 } else {
                     find(context, &topic.name, asked, isolation)
                 };

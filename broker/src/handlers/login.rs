@@ -8,6 +8,7 @@ use std::time::Duration;
 use ottla_common::clock::monotonic_ms;
 use ottla_metadata::image::MetadataImage;
 use ottla_protocol::frame::EncodedFrame;
+use ottla_protocol::messages::api_versions::ApiVersionsResponse;
 use ottla_protocol::messages::sasl_authenticate::{
     SaslAuthenticateRequest, SaslAuthenticateResponse,
 };
@@ -69,6 +70,7 @@ pub(super) async fn serve(
     let (Some(listener), Some(session)) = (listener, session) else {
         return Err(Close::Refused("the listener has no SASL mechanisms".to_owned()));
     };
+    let body = verify_ticket(&context, listener, session, body).await?;
     let outcome = {
         let mut session = session.lock();
         let outcome = Turn { context: &context, listener, session: &mut session }.take(body);
@@ -89,6 +91,28 @@ pub(super) async fn serve(
             Ok(reply)
         }
     }
+}
+
+/// If the request has a Kerberos ticket, leaves the verdict on it in the session. Returns the body.
+async fn verify_ticket(
+    context: &Context,
+    listener: &SaslListener,
+    session: &SharedSession,
+    body: Reader,
+) -> Result<Reader, Close> {
+    let Some(acceptor) = session.lock().ticket_acceptor(listener) else { return Ok(body) };
+    let (key, version, body) = (context.header.api_key, context.version(), body.into_rest());
+    let token = match context.connection.login.framing() {
+        Framing::BareTokens { .. } => body.clone(),
+        _ if key == ApiKey::SaslAuthenticate && find(key, version).is_some() => {
+            SaslAuthenticateRequest::decode(&mut Reader::new(body.clone()), version)?.auth_bytes
+        }
+        _ => return Ok(Reader::new(body)),
+    };
+    // Boxed, so that the futures of all requests stay small.
+    let ticket = Box::pin(acceptor.accept(&token)).await;
+    session.lock().set_ticket(ticket);
+    Ok(Reader::new(body))
 }
 
 fn attempt<'a>(context: &'a Context, session: &LoginSession) -> LoginAttempt<'a> {
@@ -138,6 +162,14 @@ impl Turn<'_> {
                 "the session of {} ended without a re-authentication",
                 shown(&context.connection.identity().principal.name)
             ))),
+            ApiKey::ApiVersions => {
+                let error_code = ErrorCode::IllegalSaslState.code();
+                Ok(Outcome::Failed {
+                    reply: context
+                        .reply(ApiVersionsResponse { error_code, ..Default::default() })?,
+                    failure: LoginFailure::open("ApiVersions request in the middle of the login"),
+                })
+            }
             _ => Err(Close::Refused(format!(
                 "{} request without a login: the client needs security.protocol={}",
                 key.name(),
@@ -238,6 +270,7 @@ impl Turn<'_> {
             if !connection.set_identity(Identity { principal: login.principal.clone(), is_token }) {
                 return Err(LoginFailure::open("the connection already has another principal"));
             }
+            connection.groups.store(login.groups.clone());
             connection.login.set_framing(Framing::Requests);
             debug!(peer = %connection.peer, user = ?login.principal.name, is_token, "logged in");
             let logins = &self.context.parts.logins;

@@ -11,8 +11,9 @@
 //!   the client wants created but may not create.
 //! - A partition without a leader is LEADER_NOT_AVAILABLE with leader -1; its leader epoch stays.
 //!
-//! Version notes: 0 an empty list means all topics; 1 null means all, empty none; 4 the client may
-//! forbid creation; 5 offline replicas; 7 leader epochs; 8 authorized operations; 9 flexible; 10
+//! Version notes: 0 an empty list means all topics, and replicas that are down are left out, with
+//! REPLICA_NOT_AVAILABLE; 1 null means all, empty none; 4 the client may forbid creation;
+//! 5 offline replicas; 7 leader epochs; 8 authorized operations; 9 flexible; 10
 //! topic IDs in the response; 11 no cluster operations any more; 12 topics by ID (KIP-516); 13 an
 //! error for the whole response (KIP-1102), never needed here.
 //!
@@ -23,7 +24,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_common::topic_name::is_valid_name;
-use ottla_common::types::{TopicId, is_internal_name};
+use ottla_common::types::{BrokerId, TopicId, is_internal_name};
 use ottla_metadata::image::{PartitionImage, TopicImage};
 use ottla_metadata::limits;
 use ottla_protocol::ErrorCode;
@@ -254,7 +255,16 @@ impl View<'_> {
         index: i32,
         image: &PartitionImage,
     ) -> MetadataResponsePartition {
-        let view = PartitionView::new(self.context, &topic.name, index, image);
+        let mut view = PartitionView::new(self.context, &topic.name, index, image);
+        if self.context.version() == 0 {
+            // These clients fail on a replica that is not among the response's brokers.
+            let is_listed = |id: &i32| self.context.reachable_broker(BrokerId(*id)).is_some();
+            view.replicas.retain(is_listed);
+            view.isr.retain(is_listed);
+            if view.error == ErrorCode::None && view.replicas.len() < image.replicas.len() {
+                view.error = ErrorCode::ReplicaNotAvailable;
+            }
+        }
         let error = match view.error {
             // Clients below version 6 do not know this error.
             ErrorCode::ListenerNotFound if self.context.version() < 6 => {

@@ -103,10 +103,23 @@ fn look(
         shard.check_fetch(&group.group_id, group.member_id.as_deref(), group.member_epoch)?;
         let seen = Seen { context, shard, group_id: &group.group_id, require_stable };
         Ok(match &group.topics {
-            Some(topics) => topics.iter().map(|topic| seen.asked_topic(topic)).collect(),
+            Some(topics) => {
+                let mut found: Vec<_> = topics.iter().map(|it| seen.asked_topic(it)).collect();
+                // As in Kafka, those that are refused as a whole come last.
+                found.sort_by_key(is_refused);
+                found
+            }
             None => seen.all_topics(),
         })
     })
+}
+
+fn is_refused(topic: &OffsetFetchResponseTopics) -> bool {
+    let refusals = [ErrorCode::UnknownTopicId, ErrorCode::TopicAuthorizationFailed];
+    topic
+        .partitions
+        .first()
+        .is_some_and(|it| refusals.contains(&ErrorCode::from_code(it.error_code)))
 }
 
 /// One group's offsets as this client may see them. `shard` is the state of the group's partition

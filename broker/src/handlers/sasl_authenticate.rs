@@ -8,8 +8,6 @@
 //! - Without a preceding SaslHandshake: ILLEGAL_SASL_STATE.
 //!
 //! Version notes: 1 session lifetime (a broker's has none); 2 flexible.
-//!
-//! Missing: GSSAPI.
 
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::sasl_authenticate::{

@@ -6,8 +6,6 @@
 //!   listeners, [`login`](super::login) serves the other mechanisms.
 //!
 //! Version notes: 1 the messages of the mechanism are SaslAuthenticate requests.
-//!
-//! Missing: GSSAPI.
 
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::sasl_handshake::{SaslHandshakeRequest, SaslHandshakeResponse};

@@ -11,7 +11,6 @@
 //! Missing: no description of a topology is stored, as in a Kafka without a plug-in for them.
 
 use ottla_groups::decision::GroupError;
-use ottla_metadata::features::STREAMS_VERSION;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::streams_group_describe::response::DescribedGroup;
 use ottla_protocol::messages::streams_group_describe::{
@@ -34,7 +33,7 @@ pub(crate) fn handle(
 ) -> Result<Reply, Close> {
     keep_first(&mut request.group_ids, Clone::clone);
     let looking = request.group_ids.iter().map(|id| {
-        let pending = if context.image.features.level(STREAMS_VERSION) < 1 {
+        let pending = if !context.offers_streams_groups() {
             Err(ErrorCode::UnsupportedVersion)
         } else if !context.is_authorized(Operation::Describe, Resource::Group(id)) {
             Err(ErrorCode::GroupAuthorizationFailed)

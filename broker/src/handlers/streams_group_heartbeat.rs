@@ -19,7 +19,6 @@ use ottla_groups::streams::heartbeat::{StreamsHeartbeat, StreamsReply};
 use ottla_groups::streams::layout::StatusCode;
 use ottla_groups::streams::topology::named_topics;
 use ottla_groups::streams::validation::validate_names;
-use ottla_metadata::features::STREAMS_VERSION;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::streams_group_heartbeat::{
     StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse,
@@ -59,7 +58,7 @@ fn heartbeat(
 }
 
 fn admit(context: &Context, request: &StreamsGroupHeartbeatRequest) -> Result<(), GroupError> {
-    if context.image.features.level(STREAMS_VERSION) < 1 {
+    if !context.offers_streams_groups() {
         return Err(ErrorCode::UnsupportedVersion.into());
     }
     if !context.is_authorized(Operation::Read, Resource::Group(&request.group_id)) {

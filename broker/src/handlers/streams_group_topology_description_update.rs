@@ -6,7 +6,6 @@
 //!
 //! Missing: a store for the descriptions. Kafka has only an interface for Java classes.
 
-use ottla_metadata::features::STREAMS_VERSION;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::streams_group_topology_description_update::{
     StreamsGroupTopologyDescriptionUpdateRequest as Request,
@@ -19,7 +18,7 @@ use super::shared::context::Context;
 const NO_STORE: &str = "The broker has no streams group topology description plugin configured.";
 
 pub(crate) fn handle(context: &Context, request: Request) -> Response {
-    let (code, message) = if context.image.features.level(STREAMS_VERSION) < 1 {
+    let (code, message) = if !context.offers_streams_groups() {
         (ErrorCode::UnsupportedVersion, None)
     } else if !context.is_authorized(Operation::Read, Resource::Group(&request.group_id)) {
         (ErrorCode::GroupAuthorizationFailed, None)

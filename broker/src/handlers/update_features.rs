@@ -8,8 +8,7 @@
 //! Version notes: 0 `allow_downgrade`, which means an unsafe downgrade; 1 upgrade types and
 //! `validate_only` (KIP-778); 2 no results of single features.
 //!
-//! Missing: the request's timeout is ignored. These features do not exist: `metadata.version` and
-//! `kraft.version`.
+//! Missing: the request's timeout is ignored.
 
 use std::collections::BTreeSet;
 

@@ -4,6 +4,8 @@
 //! A shard holds the state machine of one partition of an internal topic while this broker leads
 //! the partition. `runtime` starts one for each new leadership.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use ottla_machine::{LogPosition, Producer, Record, StateMachine};
 use ottla_protocol::ErrorCode;
@@ -37,7 +39,7 @@ pub(crate) struct Loaded {
 /// Records above the high watermark are replayed too: the shard's replies wait for their commit.
 pub(crate) fn load<M: StateMachine>(
     machine: &mut M,
-    partition: &Partition,
+    partition: &Arc<Partition>,
     read_size: usize,
     is_wanted: impl Fn() -> bool,
 ) -> Result<Loaded, LoadError> {

@@ -21,6 +21,11 @@ pub(super) enum SourceError {
     UnknownProperty(String),
     #[error("{0} must be the URL of a provider, not a file")]
     TokenFile(&'static str),
+    #[error(
+        "a mirror logs in with Kerberos only by a keytab that mirror.kerberos.keytabs lists in \
+         every broker's file"
+    )]
+    Keytab,
     #[error("{0}")]
     Security(Arc<ConfigError>),
     #[error("cannot reach the source: {0}")]

@@ -9,6 +9,7 @@ pub(super) mod clamping;
 mod configs;
 pub(super) mod offsets;
 mod open_topics;
+mod roles;
 mod topics;
 
 use std::sync::Arc;

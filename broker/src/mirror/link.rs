@@ -59,6 +59,10 @@ pub(super) struct Led {
 }
 
 impl LocalBroker {
+    pub(super) fn mirror_keytabs(&self) -> &[String] {
+        &self.dynamic.started_with().access.mirror_keytabs
+    }
+
     pub(super) fn is_controller(&self) -> bool {
         self.image.load().controller == Some(self.broker_id)
     }
@@ -207,7 +211,8 @@ impl Link {
         {
             return Ok(Arc::clone(source));
         }
-        let options = tasks::block_in_place(|| login::options(&self.name, &settings.properties))?;
+        let (properties, keytabs) = (&settings.properties, self.local.mirror_keytabs());
+        let options = tasks::block_in_place(|| login::options(&self.name, properties, keytabs))?;
         let source = Arc::new(Source::new(settings.bootstrap.clone(), options, Some(id.clone())));
         *kept = Some((link, Arc::clone(&source)));
         Ok(source)

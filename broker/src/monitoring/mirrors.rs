@@ -21,7 +21,7 @@ const GAUGES: [(&str, &str, Gauge); 3] = [
         Some(link.stopped_partitions as f64)
     }),
     ("source_silence_seconds", "Time since the source last answered", |link| {
-        link.is_copying.then(|| link.source_silence_ms as f64 / 1000.0)
+        (link.is_copying || link.awaits_topics).then(|| link.source_silence_ms as f64 / 1000.0)
     }),
     ("offsets_age_seconds", "Time since the offsets of groups were last copied", |link| {
         Some(link.offsets_age_ms.filter(|_| link.is_copying)? as f64 / 1000.0)

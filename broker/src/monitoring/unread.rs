@@ -1,6 +1,8 @@
 //! Counts the records that follow a committed offset. Transaction markers and aborted records have
 //! offsets, but no consumer commits them, so they must not look like lag.
 
+use std::sync::Arc;
+
 use ottla_protocol::aborted::AbortedFilter;
 use ottla_protocol::record_batch::{BATCH_HEADER_SIZE, BatchHeader};
 
@@ -15,7 +17,7 @@ const REGION_BYTES: usize = 1 << 20;
 
 /// The records from `offset` to the high watermark. What is not looked at counts with all its
 /// offsets, so the result is never too low. Waits for the disk.
-pub(super) fn unread_records(partition: &Partition, offset: i64) -> i64 {
+pub(super) fn unread_records(partition: &Arc<Partition>, offset: i64) -> i64 {
     let high_watermark = partition.high_watermark();
     let mut count =
         Count { position: offset.max(partition.log_start_offset()), ..Count::default() };
@@ -34,7 +36,7 @@ struct Count {
 
 impl Count {
     /// Counts the batches of one read. `None` at a limit, or if nothing can be read.
-    fn advance(&mut self, partition: &Partition) -> Option<()> {
+    fn advance(&mut self, partition: &Arc<Partition>) -> Option<()> {
         let offset = self.position;
         let request =
             ReadRequest::new(Reader::Consumer(Isolation::ReadCommitted), offset, REGION_BYTES);

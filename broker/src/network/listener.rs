@@ -2,12 +2,13 @@
 //! descriptors stops the accept loop, and a failure on one connection does not affect others.
 
 use std::mem::{Discriminant, discriminant};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use ottla_common::handover::Admission;
 use ottla_common::log_throttle::{KeyedLogThrottle, LogThrottle};
 use ottla_common::net::{ConnectionLimits, ConnectionPermit, LimitKeys, Listener, SharedLimits};
 use ottla_common::protected_mode::PeerGuard;
@@ -20,6 +21,7 @@ use tokio::time::Instant;
 use super::accept_rate::{AcceptRate, CreationRate};
 use super::connection::{self, ConnectionRules, SharedState};
 use super::descriptors::{DescriptorPermit, Descriptors};
+use super::handovers::{Handovers, IntroducedClient, is_handover};
 use super::memory::MemoryBudget;
 use super::transport::{ListenerTls, Transport};
 use super::unread_replies::UnreadReplies;
@@ -27,6 +29,8 @@ use super::{Close, ConnectionInfo, Dispatch};
 
 /// How often rejected, delayed and failed connections are logged.
 const LOGGED_EVERY: Duration = Duration::from_secs(10);
+
+const PROTECTED: &str = "protected mode admits only this machine without a login";
 
 /// A client with a wrong password or wrong settings tries again many times a second, so warnings
 /// are limited for each address and kind of failure.
@@ -53,6 +57,8 @@ pub(crate) struct ListenerConfig {
     /// In protected mode, refuses clients from other machines.
     pub guard: PeerGuard,
     pub gate: Gate,
+    /// `None` takes no clients from coordinators.
+    pub handovers: Option<Arc<Handovers>>,
     /// The memory of all requests in flight, shared by all listeners.
     pub budget: MemoryBudget,
     /// The memory of all unread responses, shared by all listeners.
@@ -75,6 +81,7 @@ impl ListenerConfig {
             creation_rate: CreationRate::default(),
             guard: PeerGuard::default(),
             gate: Arc::new(|_| Ok(())),
+            handovers: None,
             budget,
             unread,
         }
@@ -93,17 +100,19 @@ pub(crate) async fn serve<D: Dispatch>(
     let mut rate: Option<AcceptRate> = None;
     let (delays, refusals) = (LogThrottle::new(LOGGED_EVERY), LogThrottle::new(LOGGED_EVERY));
     let failures = Arc::new(Failures::new(LOGGED_EVERY));
+    let reception = Arc::new(Reception { config, dispatch, refusals, failures, shutdown });
+    let Reception { config, dispatch, shutdown, .. } = &*reception;
     for id in 0_u64.. {
         let (socket, peer, permit) = tokio::select! {
             () = shutdown.stopped() => return,
             accepted = listener.accept() => accepted,
         };
         if !config.guard.admits(&socket, peer) {
-            dispatch.turned_away(peer, "protected mode admits only this machine without a login");
+            dispatch.turned_away(peer, PROTECTED);
             continue;
         }
         let Some(descriptor) = config.descriptors.admit(peer) else { continue };
-        let permit = Permits { _connection: permit, descriptor };
+        let permit = Permits { _connection: permit, _own: None, descriptor };
         rate = config.creation_rate.paced(rate, Instant::now());
         let delay = rate.as_mut().map_or(Duration::ZERO, |rate| rate.take(Instant::now()));
         if !delay.is_zero() {
@@ -113,22 +122,142 @@ pub(crate) async fn serve<D: Dispatch>(
             }
             tokio::time::sleep(delay).await;
         }
-        if let Err(kept) = (config.gate)(peer.ip()) {
-            if let Some(refused) = refusals.count() {
-                let (listener, quota) = (&config.name, "connection_creation_rate");
+        let info = ConnectionInfo::new(id, peer, Arc::clone(&config.name), config.protocol);
+        // A coordinator's clients use up their own quota of new connections, not that of its
+        // address. Whose this connection is shows only with its first byte.
+        let is_charged =
+            !config.handovers.as_ref().is_some_and(|it| it.has_coordinator_at(peer.ip()));
+        if is_charged && let Err(kept) = reception.charge(peer) {
+            close_later(socket, permit, kept, shutdown);
+            continue;
+        }
+        shutdown.spawn(Arc::clone(&reception).receive(socket, info, permit, is_charged));
+    }
+}
+
+/// What a listener does with a connection between accepting and serving it.
+struct Reception<D> {
+    config: ListenerConfig,
+    dispatch: Arc<D>,
+    refusals: LogThrottle,
+    failures: Arc<Failures>,
+    shutdown: Shutdown,
+}
+
+impl<D: Dispatch> Reception<D> {
+    /// Counts a new connection towards the quota of its address. The error is that of [`Gate`].
+    fn charge(&self, peer: SocketAddr) -> Result<(), Duration> {
+        (self.config.gate)(peer.ip()).inspect_err(|_| {
+            if let Some(refused) = self.refusals.count() {
+                let (listener, quota) = (&self.config.name, "connection_creation_rate");
                 tracing::warn!(
                     %peer, %listener, quota, refused,
                     "rejected connection: its address exceeds its quota for new connections"
                 );
             }
-            dispatch.turned_away(peer, "its address exceeds its connection_creation_rate");
-            close_later(socket, permit, kept, &shutdown);
-            continue;
+            self.dispatch.turned_away(peer, "its address exceeds its connection_creation_rate");
+        })
+    }
+
+    /// Starts to serve the peer, or the client that it hands over.
+    async fn receive(
+        self: Arc<Self>,
+        socket: TcpStream,
+        info: ConnectionInfo,
+        permit: Permits,
+        is_charged: bool,
+    ) {
+        let Self { config, dispatch, failures, shutdown, .. } = &*self;
+        let timeout = match permit.descriptor.is_spare {
+            true => limits::SPARE_CONNECTION_TIMEOUT,
+            false => config.rules.frame_timeout,
+        };
+        let mut handovers = config.handovers.as_deref();
+        if handovers.is_some() {
+            let peeking = is_handover(&socket, config.rules.idle_timeout);
+            handovers = tokio::select! {
+                is_one = peeking => handovers.filter(|_| is_one),
+                () = shutdown.stopped() => None,
+            };
         }
-        let info =
-            Arc::new(ConnectionInfo::new(id, peer, Arc::clone(&config.name), config.protocol));
-        let dispatch = Arc::clone(&dispatch);
-        start(&config, Accepted { socket, info, permit }, dispatch, &failures, &shutdown);
+        let accepted = if let Some(handovers) = handovers {
+            let taking = Box::pin(self.take_over(handovers, socket, &info, permit));
+            let taken = tokio::select! {
+                taken = tokio::time::timeout(timeout, taking) => taken,
+                () = shutdown.stopped() => return,
+            };
+            match taken.unwrap_or(Err(Close::TimedOut("handover did not end in time"))) {
+                Ok(Some(accepted)) => accepted,
+                Ok(None) => return,
+                Err(close) => return log_end(&info, &close, failures),
+            }
+        } else if !is_charged && let Err(kept) = self.charge(info.peer) {
+            return close_later(socket, permit, kept, shutdown);
+        } else {
+            Accepted { socket: Incoming::Direct(socket), info: Arc::new(info), permit }
+        };
+        start(config, accepted, Arc::clone(dispatch), failures, shutdown);
+    }
+
+    /// `None` if the coordinator's client is not admitted.
+    async fn take_over(
+        &self,
+        handovers: &Handovers,
+        socket: TcpStream,
+        coordinator: &ConnectionInfo,
+        permit: Permits,
+    ) -> Result<Option<Accepted>, Close> {
+        let config = &self.config;
+        let client = handovers.accept(socket, coordinator, config.tls.as_deref()).await?;
+        let info = ConnectionInfo::new(
+            coordinator.id,
+            client.address,
+            Arc::clone(&config.name),
+            config.protocol,
+        );
+        let admitted = self.admit(handovers, &client, &info, permit.into_descriptor());
+        let admission = admitted.as_ref().err().copied().unwrap_or(Admission::Admitted);
+        let (Ok(stream), Ok(permit)) = (client.handover.answer(admission).await, admitted) else {
+            return Ok(None);
+        };
+        let socket = Incoming::HandedOver(Transport::of(stream)?);
+        Ok(Some(Accepted { socket, info: Arc::new(info), permit }))
+    }
+
+    /// Applies the checks for a new connection to the client that a coordinator has introduced.
+    fn admit(
+        &self,
+        handovers: &Handovers,
+        client: &IntroducedClient,
+        info: &ConnectionInfo,
+        descriptor: DescriptorPermit,
+    ) -> Result<Permits, Admission> {
+        let (config, peer) = (&self.config, info.peer);
+        let refuse = |close: Close| {
+            log_end(info, &close, &self.failures);
+            if let Close::Tls(reason) = &close {
+                self.dispatch.refused(info, reason);
+                return Admission::Refused;
+            }
+            self.dispatch.turned_away(peer, &close.to_string());
+            Admission::Declined
+        };
+        if !handovers.is_reachable_from(peer) {
+            let reason = "the listener is bound to loopback, so it serves only this machine";
+            return Err(refuse(Close::Refused(reason.to_owned())));
+        }
+        if !config.guard.admits(client.handover.socket(), peer) {
+            self.dispatch.turned_away(peer, PROTECTED);
+            return Err(Admission::Declined);
+        }
+        if descriptor.is_spare {
+            return Err(Admission::Declined);
+        }
+        let shared = config.connections.place_for(peer).ok_or(Admission::Declined)?;
+        let own = config.own_connections.place_for(peer).ok_or(Admission::Declined)?;
+        self.charge(peer).map_err(|_| Admission::Declined)?;
+        client.authenticate(info, config.tls.as_deref()).map_err(refuse)?;
+        Ok(Permits { _connection: shared, _own: Some(own), descriptor })
     }
 }
 
@@ -147,12 +276,28 @@ fn close_later(socket: TcpStream, permit: Permits, delay: Duration, shutdown: &S
 /// Count a connection towards the limits until it closes.
 struct Permits {
     _connection: ConnectionPermit,
+    /// The place among the listener's own connections, unless the first permit includes it.
+    _own: Option<ConnectionPermit>,
     descriptor: DescriptorPermit,
+}
+
+impl Permits {
+    /// Frees the places that count for the peer's address.
+    fn into_descriptor(self) -> DescriptorPermit {
+        self.descriptor
+    }
+}
+
+enum Incoming {
+    /// Nothing has been read from it.
+    Direct(TcpStream),
+    /// From a coordinator, and ready for the client's first request.
+    HandedOver(Transport),
 }
 
 /// A connection to be served.
 struct Accepted {
-    socket: TcpStream,
+    socket: Incoming,
     info: Arc<ConnectionInfo>,
     permit: Permits,
 }
@@ -180,10 +325,11 @@ fn start<D: Dispatch>(
     }
     shutdown.spawn(async move {
         let connection = async {
-            let transport = match tls {
-                None => Ok(Transport::Plain(socket)),
+            let transport = match (socket, tls) {
+                (Incoming::HandedOver(transport), _) => Ok(transport),
+                (Incoming::Direct(socket), None) => Ok(Transport::Plain(socket)),
                 // Boxed, so that the connection does not keep the memory of its handshake.
-                Some(tls) => {
+                (Incoming::Direct(socket), Some(tls)) => {
                     Box::pin(async {
                         // A handshake gets time to end, so that `connection::run` decides how a
                         // stopping broker closes the connection.

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use ottla_common::platform::platform;
 use ottla_common::principal::Principal;
-use ottla_common::tls::{Acceptor, HandshakeError, TlsSession};
+use ottla_common::tls::{Acceptor, HandshakeError, Stream, TlsSession};
 use ottla_metadata::config::principal_mapping::PrincipalMapping;
 use rustix::net::sockopt::set_socket_linger;
 use tokio::io::{AsyncRead, ReadBuf};
@@ -23,6 +23,17 @@ pub(crate) enum Transport {
 }
 
 impl Transport {
+    /// Takes over a stream whose handshake, if any, is complete.
+    pub(super) fn of(stream: Stream) -> Result<Self, Close> {
+        if let Stream::Plain(socket) = stream {
+            return Ok(Self::Plain(socket));
+        }
+        let unsent_max = ottla_metadata::limits::TLS_UNSENT_SIZE_MAX;
+        platform().limit_unsent(stream.socket().as_fd(), unsent_max);
+        let session = TlsSession::new(stream).map(Box::new);
+        session.map(Self::Tls).ok_or_else(|| Close::Tls("TLS was not negotiated".to_owned()))
+    }
+
     pub(crate) fn socket(&self) -> &TcpStream {
         match self {
             Self::Plain(socket) => socket,
@@ -76,15 +87,13 @@ pub(crate) struct ListenerTls {
 }
 
 impl ListenerTls {
-    /// Performs the handshake. Unless a SASL login follows, the client's certificate becomes the
-    /// connection's identity.
+    /// Performs the handshake, and identifies the client.
     pub(crate) async fn accept(
         &self,
         socket: TcpStream,
         info: &ConnectionInfo,
         timeout: Duration,
     ) -> Result<Transport, Close> {
-        platform().limit_unsent(socket.as_fd(), ottla_metadata::limits::TLS_UNSENT_SIZE_MAX);
         let stream = match tokio::time::timeout(timeout, self.acceptor.accept(socket)).await {
             Ok(Ok(stream)) => stream,
             Ok(Err(HandshakeError::Closed)) => return Err(Close::ByClient),
@@ -99,15 +108,25 @@ impl ListenerTls {
             }
             Err(_) => return Err(Close::Tls("TLS handshake did not end in time".to_owned())),
         };
+        self.identify(info, stream.peer_subject().as_deref())?;
+        Transport::of(stream)
+    }
+
+    /// Unless a SASL login follows, the subject of the client's certificate becomes the
+    /// connection's identity.
+    pub(super) fn identify(
+        &self,
+        info: &ConnectionInfo,
+        subject: Option<&str>,
+    ) -> Result<(), Close> {
         if !info.protocol.has_sasl()
-            && let Some(subject) = stream.peer_subject()
+            && let Some(subject) = subject
         {
-            let name = self.principal_mapping.apply(&subject).ok_or_else(|| {
+            let name = self.principal_mapping.apply(subject).ok_or_else(|| {
                 Close::Tls(format!("no rule in ssl.principal.mapping.rules matches {subject:?}"))
             })?;
             info.set_identity(Identity { principal: Principal::user(&name), is_token: false });
         }
-        let session = TlsSession::new(stream).map(Box::new);
-        session.map(Transport::Tls).ok_or_else(|| Close::Tls("TLS was not negotiated".to_owned()))
+        Ok(())
     }
 }

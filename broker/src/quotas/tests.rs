@@ -148,3 +148,16 @@ fn connections_beyond_the_rate_do_not_count() {
     );
     check(&story);
 }
+
+#[test]
+fn the_configs_size_the_windows() {
+    let settings = [
+        ("node.id", "1"),
+        ("log.dirs", "/data"),
+        ("quota.window.size.seconds", "7"),
+        ("controller.quota.window.size.seconds", "8"),
+    ];
+    let config = ottla_metadata::config::BrokerConfig::from_properties(settings).unwrap();
+    let quotas = Quotas::new(&config.quotas);
+    assert_eq!((quotas.windows.size_ms, quotas.controller_windows.size_ms), (7000, 8000));
+}

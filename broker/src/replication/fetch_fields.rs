@@ -14,10 +14,11 @@
 //!   the response: how far all replicas are. Tombstones and transaction markers from there on stay.
 //!   Left out if it is 0, which is also what a broker without this field counts as.
 
+use bytes::{Buf as _, Bytes};
 use ottla_common::types::BrokerId;
 use ottla_protocol::additions::{
-    ANSWERED_AT_TAG, CLEANED_OFFSET_TAG, FLUSHED_OFFSET_TAG, SUCCESSORS_TAG, array_of, data_of,
-    tagged_field,
+    ANSWERED_AT_TAG, CLEANED_OFFSET_TAG, FLUSHED_OFFSET_TAG, LOCAL_START_TAG, SUCCESSORS_TAG,
+    array_of, data_of, tagged_field,
 };
 use ottla_protocol::messages::fetch::request::{FetchPartition, ForgottenTopic};
 use ottla_protocol::messages::fetch::{FetchRequest, FetchResponse};
@@ -88,6 +89,31 @@ pub(crate) fn successors(topic: &ForgottenTopic) -> impl Iterator<Item = (i32, S
         let leader = (leader >= 0).then_some(BrokerId(leader));
         (leader_epoch >= 0).then_some((*partition, Successor { leader_epoch, leader }))
     })
+}
+
+/// Comes with OFFSET_MOVED_TO_TIERED_STORAGE, so that a follower needs nothing from the bucket.
+#[derive(Clone, Debug)]
+pub(crate) struct LocalStart {
+    pub offset: i64,
+    /// The leader epoch of the record there.
+    pub leader_epoch: i32,
+    /// A producer snapshot as of the offset.
+    pub producers: Bytes,
+}
+
+impl LocalStart {
+    /// The offset (i64), the epoch (i32), then the snapshot.
+    pub(crate) fn field(&self) -> UnknownTaggedField {
+        let (offset, epoch) = (self.offset.to_be_bytes(), self.leader_epoch.to_be_bytes());
+        let data = [&offset[..], &epoch, &self.producers].concat().into();
+        UnknownTaggedField { tag: LOCAL_START_TAG, data }
+    }
+
+    pub(crate) fn of(fields: &[UnknownTaggedField]) -> Option<Self> {
+        let mut data = fields.iter().find(|field| field.tag == LOCAL_START_TAG)?.data.clone();
+        let (offset, leader_epoch) = (data.try_get_i64().ok()?, data.try_get_i32().ok()?);
+        (offset >= 0).then_some(Self { offset, leader_epoch, producers: data })
+    }
 }
 
 #[cfg(test)]

@@ -31,7 +31,7 @@ use tracing::{debug, error, info, warn};
 
 use super::assignments::Assignments;
 use super::divergence::DivergingEpoch;
-use super::fetch_fields::{answered_at, cleaned_offset, set_last_answer};
+use super::fetch_fields::{LocalStart, answered_at, cleaned_offset, set_last_answer};
 use super::fetch_sessions::{INITIAL_EPOCH, NO_SESSION};
 use super::follower_session::Key;
 use super::leadership::succession::Successor;
@@ -418,6 +418,11 @@ fn take_data(partition: &Partition, leader_epoch: i32, data: PartitionData) -> R
             }
             let start_over = || partition.start_over_at(leader_epoch, data.log_start_offset);
             return Ok(tasks::block_in_place(start_over)?);
+        }
+        error @ ErrorCode::OffsetMovedToTieredStorage => {
+            let start =
+                LocalStart::of(&data.unknown_tagged_fields).ok_or(Problem::Leader(error))?;
+            return Ok(tasks::block_in_place(|| partition.start_at_local(leader_epoch, &start))?);
         }
         error => return Err(Problem::Leader(error)),
     }

@@ -57,15 +57,19 @@ async fn maintain_logs(
 ) {
     let mut rounds = tokio::time::interval(HOUSEKEEPING_INTERVAL);
     let mut checkpointed_at = tokio::time::Instant::now();
+    // The slow first part of a checkpoint, which housekeeping does not wait for.
+    let mut emptying: Option<tokio::task::JoinHandle<()>> = None;
     loop {
         tokio::select! {
-            () = shutdown.stopped() => return,
+            () = shutdown.stopped() => break,
             _ = rounds.tick() => {}
         }
         let replicas = replicas.clone();
-        let is_checkpoint_due = checkpointed_at.elapsed() >= checkpoint_interval;
-        if is_checkpoint_due {
+        let is_checkpoint_due = emptying.take_if(|task| task.is_finished()).is_some();
+        if emptying.is_none() && checkpointed_at.elapsed() >= checkpoint_interval {
             checkpointed_at = tokio::time::Instant::now();
+            let replicas = replicas.clone();
+            emptying = Some(tasks::spawn_blocking(move || replicas.logs().empty_journals()));
         }
         let round = tasks::spawn_blocking(move || {
             // Only leaders apply retention; followers delete what their leader has deleted.
@@ -77,11 +81,16 @@ async fn maintain_logs(
             // Flushes records that no client waits for, so that the high watermark can pass them.
             replicas.all().iter().for_each(|partition| partition.flush_tail());
             if is_checkpoint_due {
-                replicas.logs().checkpoint();
+                replicas.logs().write_checkpoints();
             }
         });
         if let Err(error) = round.await {
             warn!(%error, "log housekeeping failed");
         }
+    }
+    if let Some(task) = emptying
+        && let Err(error) = task.await
+    {
+        warn!(%error, "log housekeeping failed");
     }
 }

@@ -117,6 +117,7 @@ impl IsrKeeper {
     fn due(&self, partitions: Vec<Arc<Partition>>) -> Vec<IsrChange> {
         let image = self.image.load();
         let (now_ms, lag_time_max_ms) = (monotonic_ms(), self.lag_time_max_ms);
+        let keeps_eligible = image.features.has_eligible_replicas();
         let propose = |partition: Arc<Partition>| {
             let number = partition.topic_partition().partition;
             let disk = |id| image.disk_of(id, partition.topic_id(), number);
@@ -126,7 +127,8 @@ impl IsrKeeper {
                 broker.is_some_and(|broker| broker.broker_epoch == broker_epoch)
                     && disk(id).may_join(disk(self.broker_id), is_needed)
             };
-            let round = IsrRound { now_ms, lag_time_max_ms, is_welcome: &is_welcome };
+            let round =
+                IsrRound { now_ms, lag_time_max_ms, is_welcome: &is_welcome, keeps_eligible };
             let proposal = partition.propose_isr(&round)?;
             Some(IsrChange { partition, proposal })
         };

@@ -143,6 +143,8 @@ pub struct IsrRound<'a> {
     pub lag_time_max_ms: u64,
     /// Whether a broker is registered with this broker epoch, stays, and has a disk that works.
     pub is_welcome: &'a dyn Fn(BrokerId, i64) -> bool,
+    /// Whether the cluster keeps eligible leader replicas.
+    pub keeps_eligible: bool,
 }
 
 /// A change to write to the record.
@@ -419,7 +421,7 @@ impl Leadership {
         let elr = eligible_after(
             InSyncAndEligible { isr: &self.record.isr, elr: &self.record.elr },
             &isr,
-            settings.min_insync,
+            if round.keeps_eligible { settings.min_insync } else { 0 },
             &self.replicas,
         );
         if leaving.is_empty() && joining.is_empty() && elr == self.record.elr {

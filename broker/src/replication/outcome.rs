@@ -18,6 +18,8 @@ pub(crate) const EARLIEST: i64 = -2;
 pub(crate) const MAX_TIMESTAMP: i64 = -3;
 /// ListOffsets timestamp for the first offset on the broker's own disk (KIP-405).
 pub(crate) const EARLIEST_LOCAL: i64 = -4;
+/// ListOffsets timestamp for the last offset in the bucket (KIP-1005).
+pub(crate) const LATEST_TIERED: i64 = -5;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Isolation {

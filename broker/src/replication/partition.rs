@@ -20,8 +20,10 @@ pub(crate) mod mirroring;
 mod moving;
 mod reader;
 mod reading;
+mod remote_reads;
 mod route;
 pub(super) mod stalls;
+mod tier;
 mod transactions;
 
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicUsize, Ordering};
@@ -91,6 +93,7 @@ pub struct Partition {
     flush_signal: Mutex<Option<FlushSignal>>,
     committed: Committed,
     mirroring: mirroring::Mirroring,
+    tier: tier::Tier,
     /// The followers' sessions to notify while this replica leads.
     watching: Mutex<Vec<(Weak<FollowerSession>, Key)>>,
 }
@@ -187,6 +190,7 @@ impl Partition {
             flush_signal: Mutex::default(),
             committed: Committed::default(),
             mirroring: mirroring::Mirroring::default(),
+            tier: tier::Tier::default(),
             watching: Mutex::default(),
         });
         partition.listen_to(&partition.log());
@@ -391,9 +395,12 @@ impl Partition {
         let copies = intake == Intake::Copies;
         if copies {
             self.begin_to_copy(state, since_epoch)?;
+            self.yield_to_bucket(state.leader_epoch)?;
         } else {
             self.take_planned_cut();
+            self.yield_to_bucket(state.leader_epoch)?;
             self.log().assign_leader_epoch(state.leader_epoch)?;
+            self.end_uploaded_transactions(state.leader_epoch)?;
         }
         let beginning = Beginning {
             broker_id: self.shared.broker_id,
@@ -452,8 +459,9 @@ impl Partition {
         self.log().last_stable_offset()
     }
 
+    /// The first offset that may be read, from the log or from the bucket. 0 while that is unknown.
     pub fn log_start_offset(&self) -> i64 {
-        self.log().log_start_offset()
+        self.known_start().unwrap_or(0)
     }
 
     /// The offset of the next record.

@@ -47,6 +47,7 @@ mod tests {
                 rack: Some(rack.to_owned()),
                 shutting_down: false,
                 open_listeners: Vec::new(),
+                log_dirs: Default::default(),
             };
             image.brokers.insert(id, Arc::new(broker));
         }

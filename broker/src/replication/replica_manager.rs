@@ -38,6 +38,7 @@ use super::ownership::{Ownership, ownership};
 use super::partition::mirroring::Intake;
 use super::partition::stalls::is_stall;
 use super::partition::{Lease, Partition, PartitionParts, Shared};
+use super::remote::Remote;
 use super::settings::{PartitionSettings, log_config};
 use super::throttle::{self, Throttles};
 
@@ -103,6 +104,7 @@ pub struct ReplicaManager {
     /// The zxid of the first image. A registration in that image belongs to an earlier process
     /// whose session has not expired yet: this process registers later.
     first_image_zxid: OnceLock<Zxid>,
+    remote: OnceLock<Arc<Remote>>,
 }
 
 pub struct ReplicaManagerParts {
@@ -130,6 +132,7 @@ struct Configs<'a> {
 impl Configs<'_> {
     fn apply(self, partition: &Partition, replication_factor: usize) {
         partition.log().set_config(self.log.clone());
+        partition.set_tiering(self.topic.tiering);
         partition.configure(PartitionSettings::of(self.topic, replication_factor));
         partition.allow_loss(self.topic.unclean_leader_election_enable);
     }
@@ -180,6 +183,7 @@ impl ReplicaManager {
             unserved: Mutex::default(),
             has_sought_strays: AtomicBool::new(false),
             first_image_zxid: OnceLock::new(),
+            remote: OnceLock::new(),
         });
         let listener = Arc::downgrade(&manager);
         manager.logs.on_failure(Arc::new(move |dir, partitions| {
@@ -331,6 +335,17 @@ impl ReplicaManager {
         }
     }
 
+    /// To be called before the first image is applied.
+    pub(crate) fn attach_remote(&self, remote: Arc<Remote>) {
+        self.remote.get_or_init(|| remote);
+    }
+
+    fn apply_pointer(&self, image: &MetadataImage, partition: &Partition) {
+        self.remote.get().inspect(|remote| partition.attach_remote(remote));
+        let pointer = image.remote.log(partition.topic_id(), partition.topic_partition().partition);
+        pointer.inspect(|pointer| partition.set_pointer(pointer));
+    }
+
     pub fn throttles(&self) -> &Throttles {
         &self.throttles
     }
@@ -351,6 +366,10 @@ impl ReplicaManager {
         match delta.is_reminder {
             true => self.drop_deleted(image, image.deleted_topics.keys().copied()),
             false => self.drop_deleted(image, delta.deleted_topics.iter().copied()),
+        }
+        for (id, number) in &delta.remote_logs {
+            let found = image.topic_by_id(*id).and_then(|topic| self.find(&topic.name, *number));
+            found.inspect(|partition| self.apply_pointer(image, partition));
         }
         let mut retried = std::mem::take(&mut *self.deferred.lock());
         if delta.is_reminder {
@@ -536,6 +555,7 @@ impl ReplicaManager {
             };
             if let Some(partition) = &held {
                 partition.set_topic_czxid(topic.czxid);
+                self.apply_pointer(image, partition);
                 configs.apply(partition, placed.replicas.len());
                 self.throttle(partition, &current.overrides);
                 all_applied &= self.apply_state(partition, placed, broker_epoch, intake);

@@ -131,9 +131,9 @@ impl Handler for RegistryApi {
 
 impl RegistryApi {
     async fn answer(&self, request: HttpRequest) -> Result<String, ApiError> {
-        let principal = self.logins.principal(&self.parts, &request).await?;
+        let (principal, groups) = self.logins.principal(&self.parts, &request).await?;
         let body_bytes = request.body.len();
-        let request = Authorized::new(self.parts.clone(), principal, request);
+        let request = Authorized::new(self.parts.clone(), principal, groups, request);
         let mut known = None;
         request.with_call(&mut |call| known = self.parts.schemas.answer_at_once(call, &request));
         if let Some(body) = known {

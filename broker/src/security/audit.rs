@@ -1,6 +1,7 @@
 //! The fields of the broker's lines in the audit log, which `ottla_common::audit` writes. No field
 //! may contain a secret.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use ottla_common::audit::{AuditConfig, AuditLog};
@@ -42,6 +43,9 @@ pub(super) struct LoginEvent<'a> {
     /// Of a successful login.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub principal: Option<String>,
+    /// Of a successful login with an OAuth token.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub groups: BTreeSet<String>,
     /// The name that a failed login has claimed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub user: Option<&'a str>,

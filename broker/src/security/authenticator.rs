@@ -4,14 +4,18 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ottla_common::acl::LoginGroups;
+use ottla_common::kerberos::{KerberosAcceptor, SeenAuthenticators, ServerHandshake, ServerStep};
 use ottla_common::mac::secrets_equal;
 use ottla_common::scram::{ScramCredential, ScramMechanism, random_nonce};
 use ottla_metadata::config::{MechanismKind, SaslConfig, SaslListenerConfig};
 use ottla_metadata::image::MetadataImage;
 
 use super::delegation::TokenKey;
+use super::group_claims;
+use super::gssapi::{self, Ticket};
 use super::jwks::ProviderKeys;
-use super::mechanism::{Login, LoginFailure, Step};
+use super::mechanism::{Login, LoginFailure, Step, shown};
 use super::oauthbearer::{BearerMessage, INVALID_TOKEN};
 use super::plain;
 use super::scram::{ClientFirst, ScramChallenge};
@@ -28,6 +32,10 @@ pub struct SaslListener {
     accounts: Arc<ScramAccounts>,
     /// Set if OAUTHBEARER is among the mechanisms.
     provider: Option<Arc<ProviderKeys>>,
+    /// Set if GSSAPI is.
+    pub(super) kerberos: Option<Arc<KerberosAcceptor>>,
+    /// Of all listeners.
+    plain_users: Vec<String>,
 }
 
 /// The progress of a mechanism's exchange.
@@ -36,6 +44,9 @@ pub(crate) enum Exchange {
     /// The client's first message is next.
     Opening,
     Scram(Box<ScramChallenge>),
+    /// The first message of GSSAPI is verified, and not answered yet.
+    Verified(Ticket),
+    Gssapi(ServerHandshake),
     /// The client has been told that its bearer token is invalid. RFC 7628 has it acknowledge that
     /// before the login fails.
     Rejected(LoginFailure),
@@ -44,7 +55,10 @@ pub(crate) enum Exchange {
 impl Authenticator {
     /// No bearer token is valid until the keys of all [`Authenticator::providers`] are loaded.
     pub fn new(config: &SaslConfig, salt_key: Vec<u8>) -> Self {
-        let accounts = Arc::new(ScramAccounts::new(salt_key, TokenKey::of(&config.tokens)));
+        let token_key = TokenKey::of(&config.tokens);
+        let accounts = Arc::new(ScramAccounts::new(salt_key, token_key, config.reads_groups()));
+        let (seen, plain_users) =
+            (Arc::<SeenAuthenticators>::default(), gssapi::plain_users(config));
         let listener = |config: &SaslListenerConfig| {
             let provider = config.mechanisms.iter().find_map(|mechanism| match &mechanism.kind {
                 MechanismKind::OauthBearer(oauth) => {
@@ -52,7 +66,17 @@ impl Authenticator {
                 }
                 _ => None,
             });
-            SaslListener { config: config.clone(), accounts: accounts.clone(), provider }
+            let kerberos = config
+                .kerberos()
+                .map(|it| KerberosAcceptor::new(it.key.clone(), it.rules.clone(), seen.clone()));
+            let plain_users = plain_users.clone();
+            SaslListener {
+                config: config.clone(),
+                accounts: accounts.clone(),
+                provider,
+                kerberos,
+                plain_users,
+            }
         };
         let listeners = config.listeners.iter().map(|(name, own)| (name.clone(), listener(own)));
         Self { listeners: listeners.collect(), accounts }
@@ -102,7 +126,7 @@ impl SaslListener {
                     ScramCredential::from_salted_password(*mechanism, &salted, salt, iterations);
                 secrets_equal(&own.stored_key, &stored_key) && account.login.is_ok()
             }
-            MechanismKind::OauthBearer(_) => false,
+            MechanismKind::OauthBearer(_) | MechanismKind::Gssapi(_) => false,
         };
         match self.config.mechanisms.iter().any(|mechanism| fits(&mechanism.kind)) {
             true => Ok(()),
@@ -114,10 +138,23 @@ impl SaslListener {
     pub(crate) fn verify_token(&self, token: &str, wall_ms: i64) -> Result<Login, LoginFailure> {
         let provider = self.provider.as_ref();
         let provider = provider.ok_or_else(|| LoginFailure::open("OAUTHBEARER is not enabled"))?;
-        provider.verify(token, wall_ms).map_err(|error| LoginFailure {
-            logged: error.to_string(),
+        self.bearer_login(provider, token, wall_ms).map_err(|logged| LoginFailure {
+            logged,
             ..LoginFailure::open("the token is not valid")
         })
+    }
+
+    /// Verifies an OAuth token and reads its groups. An error is for the log.
+    fn bearer_login(
+        &self,
+        provider: &ProviderKeys,
+        token: &str,
+        wall_ms: i64,
+    ) -> Result<Login, String> {
+        let login = provider.verify(token, wall_ms).map_err(|error| error.to_string())?;
+        let groups = group_claims::of_token(token, self.config.group_claims())
+            .map_err(|cause| format!("user {}: {cause}", shown(&login.principal.name)))?;
+        Ok(Login { groups: Arc::new(LoginGroups::Claimed(groups)), ..login })
     }
 
     /// Advances an exchange of the mechanism with this index.
@@ -134,6 +171,14 @@ impl SaslListener {
             Exchange::Opening => {}
             Exchange::Scram(challenge) => return challenge.verify(message),
             Exchange::Rejected(failure) => return Err(failure),
+            Exchange::Verified(ticket) => {
+                let (handshake, challenge) = ticket.map_err(gssapi::failure)?;
+                *exchange = Exchange::Gssapi(handshake);
+                return Ok(Step::Challenge(challenge));
+            }
+            Exchange::Gssapi(handshake) => {
+                return self.continue_gssapi(handshake, exchange, message, image);
+            }
         }
         let kind = self.config.mechanisms.get(mechanism).map(|mechanism| &mechanism.kind);
         let login = match (kind, &self.provider) {
@@ -146,11 +191,11 @@ impl SaslListener {
             }
             (Some(MechanismKind::OauthBearer(_)), Some(provider)) => {
                 let BearerMessage { authzid, token } = BearerMessage::parse(message)?;
-                match provider.verify(token, wall_ms) {
+                match self.bearer_login(provider, token, wall_ms) {
                     Ok(login) if authzid.is_none_or(|name| name == login.principal.name) => login,
                     Ok(_) => return Err(LoginFailure::other_authzid()),
-                    Err(error) => {
-                        let (told, logged) = (INVALID_TOKEN.to_owned(), error.to_string());
+                    Err(logged) => {
+                        let told = INVALID_TOKEN.to_owned();
                         let failure = LoginFailure { told, logged, user: None };
                         *exchange = Exchange::Rejected(failure.clone());
                         return Ok(Step::Rejected { reply: INVALID_TOKEN.into(), failure });
@@ -159,6 +204,23 @@ impl SaslListener {
             }
             _ => return Err(LoginFailure::open("the mechanism is not offered")),
         };
+        Ok(Step::Done { reply: Vec::new(), login })
+    }
+
+    fn continue_gssapi(
+        &self,
+        mut handshake: ServerHandshake,
+        exchange: &mut Exchange,
+        message: &[u8],
+        image: &MetadataImage,
+    ) -> Result<Step, LoginFailure> {
+        if let ServerStep::Challenge(reply) = handshake.step(message).map_err(gssapi::failure)? {
+            *exchange = Exchange::Gssapi(handshake);
+            return Ok(Step::Challenge(reply));
+        }
+        let config = self.config.kerberos();
+        let config = config.ok_or_else(|| LoginFailure::open("the mechanism is not offered"))?;
+        let login = gssapi::login(&handshake, config, &self.plain_users, image)?;
         Ok(Step::Done { reply: Vec::new(), login })
     }
 

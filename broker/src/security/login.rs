@@ -10,12 +10,16 @@
 //! principal (KIP-368). Every failure except `HandshakeRefusal::NotNow` is final: the state is then
 //! `Ended`. Another broker may reach `Ready` through `ProvingBroker` instead of `Exchanging`.
 
+use std::sync::Arc;
+
 use ottla_common::clock::{monotonic_ms, wall_time_ms};
+use ottla_common::kerberos::{self, KerberosAcceptor};
 use ottla_common::types::Zxid;
 use ottla_metadata::image::MetadataImage;
 use ottla_metadata::limits;
 
 use super::authenticator::{Exchange, SaslListener};
+use super::gssapi::Ticket;
 use super::mechanism::{Login, LoginFailure, LoginSource, Step, shown};
 
 /// The shortest time between two re-authentications.
@@ -208,6 +212,22 @@ impl LoginSession {
         self.mechanism_name = listener.mechanism_names().nth(mechanism);
         self.state = State::Exchanging { mechanism, exchange: Box::new(Exchange::Opening) };
         Ok(())
+    }
+
+    /// Who verifies the client's next message, if that is a Kerberos ticket. It takes another
+    /// thread, so the caller awaits it without the session's lock, and calls `set_ticket` before
+    /// `step`.
+    pub(crate) fn ticket_acceptor(&self, listener: &SaslListener) -> Option<Arc<KerberosAcceptor>> {
+        let State::Exchanging { exchange, .. } = &self.state else { return None };
+        let is_next = matches!(**exchange, Exchange::Opening)
+            && self.mechanism_name == Some(kerberos::MECHANISM);
+        listener.kerberos.clone().filter(|_| is_next)
+    }
+
+    pub(crate) fn set_ticket(&mut self, ticket: Ticket) {
+        if let State::Exchanging { exchange, .. } = &mut self.state {
+            **exchange = Exchange::Verified(ticket);
+        }
     }
 
     /// Passes a message of the client to the mechanism.

@@ -1,5 +1,8 @@
 //! What the SASL mechanisms have in common: the results of a step of their exchange.
 
+use std::sync::Arc;
+
+use ottla_common::acl::LoginGroups;
 use ottla_common::audit::shortened;
 use ottla_common::principal::Principal;
 use ottla_common::scram::ScramMechanism;
@@ -30,6 +33,7 @@ pub struct Login {
     pub source: LoginSource,
     /// When the credential expires, in wall time.
     pub expires_at_ms: Option<i64>,
+    pub groups: Arc<LoginGroups>,
 }
 
 /// The credential behind a login. The connection closes when it is gone.

@@ -32,6 +32,7 @@ pub(crate) fn verify(
             principal: Principal::user(user),
             source: LoginSource::Fixed,
             expires_at_ms: None,
+            groups: Default::default(),
         }),
         Some(_) => Err(LoginFailure::credentials(user, "wrong password")),
         None => Err(LoginFailure::credentials(user, "not in the listener's sasl.jaas.config")),

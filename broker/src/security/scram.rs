@@ -148,7 +148,8 @@ mod tests {
         let stored_key = credential.stored_key.clone();
         let (principal, source) =
             (Principal::user("alice"), LoginSource::Scram(SHA, String::new()));
-        let login = Ok(Login { principal, source, expires_at_ms: None });
+        let login =
+            Ok(Login { principal, source, expires_at_ms: None, groups: Default::default() });
         let first = ClientFirst::parse(first.as_bytes())?;
         let signed = format!("{},r=abcXYZ,s=AQ==,i=4096,{unproven}", first.bare);
         let challenge = ScramChallenge::new(SHA, first, ScramAccount { credential, login }, "XYZ");

@@ -2,7 +2,10 @@
 //! decoy for a name that has none. A decoy gives the client a plausible salt and iteration count,
 //! so that it cannot tell which users exist; no proof matches it.
 
+use std::sync::Arc;
+
 use dashmap::DashMap;
+use ottla_common::acl::LoginGroups;
 use ottla_common::principal::Principal;
 use ottla_common::scram::{ITERATIONS, ITERATIONS_DEFAULT, SALT_SIZE};
 use ottla_common::scram::{ScramCredential, ScramMechanism};
@@ -42,14 +45,16 @@ pub struct ScramAccounts {
     /// as the salt of a real user is.
     salt_key: Vec<u8>,
     token_key: Option<TokenKey>,
+    /// Whether any login on this broker can have groups.
+    reads_groups: bool,
     /// By token ID. Deriving one takes milliseconds, which a client must not be able to demand
     /// again and again.
     token_credentials: DashMap<(String, ScramMechanism), ScramCredential>,
 }
 
 impl ScramAccounts {
-    pub fn new(salt_key: Vec<u8>, token_key: Option<TokenKey>) -> Self {
-        Self { salt_key, token_key, token_credentials: DashMap::new() }
+    pub fn new(salt_key: Vec<u8>, token_key: Option<TokenKey>, reads_groups: bool) -> Self {
+        Self { salt_key, token_key, reads_groups, token_credentials: DashMap::new() }
     }
 
     pub fn user(
@@ -65,7 +70,8 @@ impl ScramAccounts {
                 let id = image.scram_credential_id(name, mechanism).unwrap_or_default();
                 let (principal, source) =
                     (Principal::user(name), LoginSource::Scram(mechanism, id.to_owned()));
-                let login = Ok(Login { principal, source, expires_at_ms: None });
+                let login =
+                    Ok(Login { principal, source, expires_at_ms: None, groups: Arc::default() });
                 ScramAccount { credential, login }
             }
             Some(_) => ScramAccount { credential: decoy, login: Err("too few iterations") },
@@ -96,10 +102,12 @@ impl ScramAccounts {
         };
         let entry = self.token_credentials.entry((id.to_owned(), mechanism));
         let credential = entry.or_insert_with(derive).clone();
+        let is_in_doubt = self.reads_groups && !token.value.has_no_groups;
         let login = Login {
             principal: token.value.owner.clone(),
             source: LoginSource::Token(id.to_owned()),
             expires_at_ms: Some(token.value.expires_at_ms),
+            groups: Arc::new(if is_in_doubt { LoginGroups::Unknown } else { LoginGroups::None }),
         };
         ScramAccount { credential, login: Ok(login) }
     }

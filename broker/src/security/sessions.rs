@@ -1,10 +1,12 @@
 //! Watches the authenticated connections of a broker, closes those whose credential is gone, and
 //! reports each login to the metrics and the audit log.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use ottla_common::acl::LoginGroups;
 use ottla_common::audit::{AuditKind, AuditLog, shortened};
 use ottla_common::clock::monotonic_ms;
 use ottla_common::cluster_tree::InterBrokerSecret;
@@ -127,6 +129,10 @@ impl Logins {
         if let Some(log) = &self.audit {
             log.record(AuditKind::Login, || LoginEvent {
                 principal: Some(principal.to_string()),
+                groups: match &*attempt.connection.groups.load_full() {
+                    LoginGroups::Claimed(names) => names.clone(),
+                    LoginGroups::None | LoginGroups::Unknown => BTreeSet::new(),
+                },
                 ..self.event(attempt)
             });
         }
@@ -152,6 +158,7 @@ impl Logins {
         LoginEvent {
             broker: self.broker_id.0,
             principal: None,
+            groups: BTreeSet::new(),
             user: None,
             host: attempt.connection.peer.ip().to_canonical(),
             listener: &attempt.connection.listener,

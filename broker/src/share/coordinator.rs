@@ -25,13 +25,7 @@ pub(super) fn start(
     replicas: &Arc<ReplicaManager>,
     background: &Shutdown,
 ) -> Shards {
-    let settings = RuntimeSettings {
-        topic: SHARE_GROUP_STATE,
-        commit_timeout: Duration::from_millis(u64::from(config.write_timeout_ms)),
-        load_buffer_size: usize::try_from(config.load_buffer_size).unwrap_or(usize::MAX),
-        // Configs with an unknown codec do not load.
-        compression: Compression::from_id(config.state_topic_compression_codec).unwrap_or_default(),
-    };
+    let settings = runtime_settings(config);
     let own = config.clone();
     let new_shard = move |_| StateShard::new(own.clone());
     let shards =
@@ -79,4 +73,14 @@ async fn prune(shards: &Shards, replicas: &ReplicaManager, number: i32) -> Resul
     }
     let delete = move || partition.delete_records_before(needed_from).and(partition.write_start());
     tasks::spawn_blocking(delete).await.unwrap_or(Err(ErrorCode::KafkaStorageError))
+}
+
+pub(crate) fn runtime_settings(config: &ShareCoordinatorConfig) -> RuntimeSettings {
+    RuntimeSettings {
+        topic: SHARE_GROUP_STATE,
+        commit_timeout: Duration::from_millis(u64::from(config.write_timeout_ms)),
+        load_buffer_size: usize::try_from(config.load_buffer_size).unwrap_or(usize::MAX),
+        // Configs with an unknown codec do not load.
+        compression: Compression::from_id(config.state_topic_compression_codec).unwrap_or_default(),
+    }
 }

@@ -2,6 +2,7 @@
 //! it gets only what the page cache has. After a miss the caller loads the records and tries again.
 
 use std::cell::Cell;
+use std::sync::Arc;
 
 use ottla_protocol::ErrorCode;
 use ottla_share::partition::{LogChunk, LogRange, RecordSource};
@@ -9,13 +10,13 @@ use ottla_share::partition::{LogChunk, LogRange, RecordSource};
 use crate::replication::partition::{Isolation, Partition, ReadRequest, Reader};
 
 pub(super) struct LogSource<'a> {
-    partition: &'a Partition,
+    partition: &'a Arc<Partition>,
     /// The read that has failed for a miss of the page cache.
     pub missed: Cell<Option<ReadRequest>>,
 }
 
 impl<'a> LogSource<'a> {
-    pub(super) fn new(partition: &'a Partition) -> Self {
+    pub(super) fn new(partition: &'a Arc<Partition>) -> Self {
         Self { partition, missed: Cell::new(None) }
     }
 }

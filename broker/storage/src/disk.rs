@@ -2,6 +2,7 @@
 //! can make fail or lose power.
 
 pub mod activity;
+pub(crate) mod background;
 pub mod discard;
 pub(crate) mod disk_space;
 pub mod files;
@@ -14,3 +15,4 @@ pub(crate) mod reserve;
 pub mod sync_times;
 pub(crate) mod trash;
 pub(crate) mod volume;
+mod write_back;

@@ -4,7 +4,7 @@
 //!
 //! The journal has two files. A **lap** fills one of them with commits. Then the other takes over,
 //! and the full lap is **retired**: its segments are synced, and the file is cleared for a later
-//! lap. [`policy`] says when. The files are created on first use, grow with a burst, shrink when
+//! lap. [`policy`] says when. The files are created on first use, grow with the load, shrink when
 //! the broker is quiet or the disk fills up, and are removed by a clean stop.
 //!
 //! The journal only saves time. Whenever it cannot take a commit, logs sync their own files.
@@ -23,8 +23,8 @@ use std::collections::{HashMap, VecDeque};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::time::Instant;
 
 use parking_lot::Mutex;
 use tracing::{debug, warn};
@@ -79,8 +79,8 @@ struct Laps {
     /// Files without commits.
     spare: Vec<JournalFile>,
     last_number: u64,
-    /// Of the commits since [`Journal::plan_maintenance`].
-    recent_bytes: u64,
+    /// The size at which a lap ends, as of the last commit.
+    lap_bytes_max: u64,
     has_files: bool,
     /// Set after an error, until [`Journal::resume`].
     is_paused: bool,
@@ -97,8 +97,15 @@ impl Laps {
         is_large || !self.ended.is_empty() || (!self.has_files && !self.is_paused)
     }
 
+    fn backlog(&self) -> Backlog {
+        let (current, bytes_max) = (self.current.as_ref(), self.lap_bytes_max);
+        let bytes = current.map_or(0, |lap| lap.filled(bytes_max));
+        Backlog { bytes, bytes_max, segments: current.map_or(0, |lap| lap.segments.len()) }
+    }
+
     /// The lap that takes a commit of this size, if a file is ready.
     fn with_room(&mut self, size: u64, lap_bytes_max: u64) -> Option<&mut Lap> {
+        self.lap_bytes_max = lap_bytes_max;
         let is_full = |lap: &Lap| lap.filled(lap_bytes_max) + size > lap_bytes_max;
         if self.current.as_ref().is_some_and(is_full) {
             self.end_current();
@@ -135,6 +142,8 @@ pub(super) struct Journal {
     maintaining: Mutex<()>,
     /// Laps up to this number are retired.
     retired: AtomicU64,
+    /// How many callers need laps to be retired at once.
+    hurried: AtomicUsize,
     /// The size that the free space of the volume allows each file.
     room: AtomicU64,
     speed: Mutex<DiskSpeed>,
@@ -149,6 +158,7 @@ impl Journal {
             laps: Mutex::default(),
             maintaining: Mutex::default(),
             retired: AtomicU64::new(0),
+            hurried: AtomicUsize::new(0),
             room: AtomicU64::new(FILE_BYTES_MIN),
             speed: Mutex::default(),
         }
@@ -191,7 +201,6 @@ impl Journal {
                 self.speed.lock().note(size, began.elapsed());
             }
             lap.position += size;
-            laps.recent_bytes += size;
             outcome.is_on_disk = written.is_ok();
             if let Err(error) = written {
                 // Replay takes an invalid commit for damage if another one follows it.
@@ -220,23 +229,12 @@ impl Journal {
     }
 
     /// Whether to call [`Journal::maintain`] now. Ends the current lap if its time has come.
-    /// `elapsed` is the time since the last call.
-    pub(crate) fn plan_maintenance(&self, elapsed: Duration, size_max: u64) -> bool {
+    pub(crate) fn plan_maintenance(&self) -> bool {
         let mut laps = self.laps.lock();
-        let seconds = elapsed.as_secs_f64().max(f64::EPSILON);
-        let bytes_max = self.lap_bytes_max(size_max);
-        let backlog = Backlog {
-            bytes_per_second: std::mem::take(&mut laps.recent_bytes) as f64 / seconds,
-            bytes: laps.current.as_ref().map_or(0, |lap| lap.filled(bytes_max)),
-            bytes_max,
-            segments: laps.current.as_ref().map_or(0, |lap| lap.segments.len()),
-            has_ended_lap: !laps.ended.is_empty(),
-        };
-        let is_due = backlog.is_retirement_due(&self.speed());
-        if is_due && !backlog.has_ended_lap {
+        if laps.ended.is_empty() && laps.backlog().is_retirement_due(&self.speed()) {
             laps.end_current();
         }
-        is_due || !laps.has_files
+        !laps.ended.is_empty() || !laps.has_files
     }
 
     /// Retires the laps that have ended, and creates the files if they are missing. Only one thread
@@ -246,7 +244,7 @@ impl Journal {
     /// Here and below: if a lap could not be retired. The directory must then go offline.
     pub(crate) fn maintain(&self) -> Result<(), StorageError> {
         let last_ended = self.laps.lock().ended.back().map_or(0, |lap| lap.id.number);
-        self.retire_through(last_ended)?;
+        self.retire_gently(last_ended)?;
         let _maintaining = self.maintaining.lock();
         let are_missing = {
             let laps = self.laps.lock();
@@ -307,7 +305,27 @@ impl Journal {
 
     /// When this returns, the laps up to number `lap` are retired.
     pub(crate) fn retire_through(&self, lap: u64) -> Result<(), StorageError> {
-        if lap <= self.retired.load(Ordering::Acquire) {
+        if self.is_retired(lap) {
+            return Ok(());
+        }
+        self.hurried.fetch_add(1, Ordering::Relaxed);
+        let retired = self.retire_gently(lap);
+        self.hurried.fetch_sub(1, Ordering::Relaxed);
+        retired
+    }
+
+    fn is_retired(&self, lap: u64) -> bool {
+        lap <= self.retired.load(Ordering::Acquire)
+    }
+
+    /// For a broker that stops.
+    pub(crate) fn hurry_for_good(&self) {
+        self.hurried.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// [`Journal::retire_through`] for a caller that has time: commits are delayed less.
+    pub(crate) fn retire_gently(&self, lap: u64) -> Result<(), StorageError> {
+        if self.is_retired(lap) {
             return Ok(());
         }
         let _maintaining = self.maintaining.lock();
@@ -389,7 +407,15 @@ impl Journal {
         let files = lap.segments.values().map(|it| it.segment.file());
         // A file that its log has synced may be closed, and opening it again may fail.
         let files: Vec<&DataFile> = files.filter(|file| file.has_unsynced_writes()).collect();
-        sync_files(self.volume.as_deref(), &files)?;
+        let (began, mut rest) = (Instant::now(), files.as_slice());
+        while let Some((file, others)) = rest.split_first()
+            && self.hurried.load(Ordering::Relaxed) == 0
+            && !self.laps.lock().backlog().needs_haste(began.elapsed())
+        {
+            sync_files(None, &[file])?;
+            rest = others;
+        }
+        sync_files(self.volume.as_deref(), rest)?;
         for journaled in lap.segments.values() {
             journaled.offsets.note_retired(&journaled.before);
         }

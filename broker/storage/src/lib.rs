@@ -44,6 +44,7 @@
 //! | `leader-epoch-checkpoint` | where each leader epoch begins | [`leader_epochs`] |
 //! | `partition.metadata` | the topic ID | [`checkpoints`] |
 //! | `missing-offsets` | records that the log has lost, or may have | [`checkpoints`] |
+//! | `evicted` | earlier records are in the bucket, not deleted | [`log::tier`] |
 //! | `*.deleted`, `*.cleaned`, `*.swap`, `*.tmp` | temporary; see | [`temporary_files`] |
 //!
 //! Kafka reads all of this but the journal, and we read what Kafka left, after a clean stop or a

@@ -32,6 +32,7 @@ pub mod reader;
 pub(crate) mod segments;
 pub(crate) mod sync;
 pub(crate) mod temporary_files;
+pub mod tier;
 pub(crate) mod writer;
 mod written_start;
 
@@ -110,6 +111,8 @@ pub struct Log {
     written_start: WrittenStart,
     /// The leader decides what retention deletes.
     is_follower: AtomicBool,
+    /// See [`Log::is_evicted`].
+    is_evicted: AtomicBool,
     /// Records that recovery found to be lost, in order. Empty batches stand in for them.
     missing: Mutex<Vec<OffsetRange>>,
 }
@@ -135,6 +138,7 @@ impl Log {
             loaded.producers,
         );
         let sync = LogSync::new(folder.clone(), segments.clone(), offsets.clone(), epochs.clone());
+        let is_evicted = AtomicBool::new(tier::is_marked(&folder));
         Self {
             folder,
             config: ArcSwap::new(config),
@@ -148,6 +152,7 @@ impl Log {
             cleaning: CleaningState::default(),
             written_start: WrittenStart::default(),
             is_follower: AtomicBool::new(false),
+            is_evicted,
             missing: Mutex::new(loaded.missing),
         }
     }

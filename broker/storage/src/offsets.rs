@@ -110,6 +110,11 @@ impl OffsetTracker {
         self.update(|offsets| offsets.advance_start(start));
     }
 
+    /// Earlier records have come back from the bucket.
+    pub(crate) fn lower_start(&self, start: i64) {
+        self.update(|offsets| offsets.start = offsets.start.min(start));
+    }
+
     /// Moves the high watermark forward, at most to the log's end. Only truncation moves it back.
     pub(crate) fn advance_high_watermark(&self, high_watermark: i64) -> i64 {
         let offsets = self.update(|offsets| {

@@ -395,6 +395,7 @@ impl Segment {
     pub(crate) fn seal(&self) -> io::Result<()> {
         let mut state = self.state.write();
         *self.fingerprint.lock() = None;
+        self.known.lock().forget_append();
         state.aborted.complete(&self.file_system)?;
         let max = state.max;
         state.time_index.entries_mut().load()?;

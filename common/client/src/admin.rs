@@ -13,6 +13,7 @@ mod mirrors;
 mod partitions;
 mod quotas;
 mod replicas;
+mod roles;
 mod share_groups;
 mod streams_groups;
 mod tokens;

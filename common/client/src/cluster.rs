@@ -318,6 +318,8 @@ impl Cluster {
                 Some(Some(Err(error @ ClientError::Refused { .. }))) if !error.is_retriable() => {
                     return Err(error);
                 }
+                // No other broker would get a token either.
+                Some(Some(Err(error @ ClientError::NoToken { .. }))) => return Err(error),
                 // Only this server's certificate may be wrong.
                 Some(Some(Err(error @ ClientError::Tls { .. }))) => tls_failure = Some(error),
                 Some(Some(Err(error))) => reason = error.to_string(),

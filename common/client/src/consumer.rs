@@ -18,6 +18,7 @@ use std::time::Duration;
 use ottla_common::kafka_client::ClientError;
 use ottla_common::tasks;
 use ottla_common::types::TopicPartition;
+use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -101,6 +102,8 @@ struct Buffered {
     bytes: AtomicUsize,
     /// Notifies the fetcher after a poll.
     polled: Notify,
+    /// The offsets at which fetches have met a storage error, and found no record since.
+    unreadable: Mutex<BTreeMap<TopicPartition, i64>>,
 }
 
 /// Dropping it stops the background task.
@@ -189,6 +192,16 @@ impl Consumer {
     /// or if the partition was assigned at an offset.
     pub fn position(&self, partition: &TopicPartition) -> Option<i64> {
         self.assigned.get(partition)?.position
+    }
+
+    /// A partition whose broker cannot read at the position, from its disk or its bucket. The
+    /// consumer keeps trying, so [`Consumer::poll`] does not tell that from a lack of records.
+    pub fn unreadable(&self) -> Option<(TopicPartition, i64)> {
+        let mut unreadable = self.buffered.unreadable.lock();
+        unreadable.retain(|partition, _| self.assigned.contains_key(partition));
+        let mut all = unreadable.iter();
+        let (partition, offset) = all.find(|(name, at)| self.position(name) == Some(**at))?;
+        Some((partition.clone(), *offset))
     }
 
     /// Returns everything that was fetched, after waiting at most `timeout` for the first data;

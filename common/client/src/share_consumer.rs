@@ -13,9 +13,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_common::kafka_client::ClientError;
 use ottla_common::tasks;
 use ottla_common::types::{BrokerId, TopicId};
+use ottla_protocol::error_code::ErrorCode;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
-use tokio::time::{Duration, sleep, timeout};
+use tokio::time::{Duration, Instant, sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::cluster::{Backoff, Cluster};
@@ -26,6 +27,8 @@ use session::Session;
 
 /// How long the fetches from all leaders together wait for records.
 const WAIT_MS: u16 = 500;
+/// How long a storage error is remembered: a broker returns no error while it retries a download.
+const UNREADABLE_FOR: Duration = Duration::from_secs(5);
 
 /// The requests of share groups name topics by id.
 type PartitionId = (TopicId, i32);
@@ -46,6 +49,8 @@ pub struct ShareConsumer {
     empty_fetches: usize,
     /// Whether the next poll begins with a pause and new metadata.
     is_stale: bool,
+    /// The last storage error, and when it came.
+    unreadable: Option<(ClientError, Instant)>,
     backoff: Backoff,
     heartbeats: JoinHandle<Result<(), ClientError>>,
     stop_on_drop: DropGuard,
@@ -70,6 +75,7 @@ impl ShareConsumer {
             leaders: 0,
             empty_fetches: 0,
             is_stale: false,
+            unreadable: None,
             heartbeats: tasks::spawn(member.run(assigned, stop.clone())),
             stop_on_drop: stop.drop_guard(),
         })
@@ -84,6 +90,13 @@ impl ShareConsumer {
     /// little: it asks one leader, which may still be loading the group's state.
     pub fn is_drained(&self) -> bool {
         self.leaders > 0 && self.empty_fetches >= 2 * self.leaders
+    }
+
+    /// The error of a broker that cannot read the next records, from its disk or its bucket. The
+    /// consumer keeps trying, so [`ShareConsumer::poll`] does not tell that from a lack of records.
+    pub fn unreadable(&self) -> Option<&ClientError> {
+        let (error, at) = self.unreadable.as_ref()?;
+        (at.elapsed() < UNREADABLE_FOR).then_some(error)
     }
 
     /// Acquires up to `records_max` records from the next leader; more from Kafka 4.1, which hands
@@ -140,6 +153,14 @@ impl ShareConsumer {
         self.sessions.insert(leader, session);
         let (acquired, failure) = Acquired::of(leader, response, &self.cluster.metadata())?;
         self.is_stale |= failure.is_some();
+        if let Some(error) = &failure
+            && matches!(
+                error.code(),
+                Some(ErrorCode::KafkaStorageError | ErrorCode::CorruptMessage)
+            )
+        {
+            self.unreadable = Some((error.clone(), Instant::now()));
+        }
         if !acquired.is_empty() {
             self.empty_fetches = 0;
             self.backoff.reset();

@@ -131,6 +131,8 @@ pub enum IncidentKind {
     Disconnected,
     /// A batch was refused with the error `what`.
     WriteRefused,
+    /// A fetch has met damaged bytes in a segment; `what` is the partition, `message` the offset.
+    Unreadable,
     /// A fetch was outside of the log; `what` is the partition, `message` has the offsets.
     OutOfRange,
     /// A connection asked for metadata for the first time; `what` is the address that this broker

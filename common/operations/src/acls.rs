@@ -1,7 +1,10 @@
-//! Looks up ACLs by several filters.
+//! Looks up ACLs by several filters, and the roles that they name.
 
 use ottla_common::acl::{AclBinding, AclFilter};
 use ottla_common::kafka_client::ClientError;
+use ottla_common::principal::{GROUP, Principal, ROLE};
+use ottla_common::role_requests::RoleListing;
+use ottla_protocol::ErrorCode;
 
 use ottla_client::admin::Admin;
 
@@ -17,4 +20,64 @@ pub async fn matching(
     acls.sort();
     acls.dedup();
     Ok(acls)
+}
+
+/// A broker that knows no roles decides as if there were none, and no groups.
+pub async fn roles(admin: &Admin) -> Result<RoleListing, ClientError> {
+    match admin.list_roles().await {
+        Err(error) if error.code() == Some(ErrorCode::UnsupportedVersion) => {
+            Ok(RoleListing::default())
+        }
+        listing => listing,
+    }
+}
+
+/// Whether a principal is a group or a role.
+pub fn has_members(principal: &str) -> bool {
+    matches!(principal.split_once(':'), Some((GROUP | ROLE, _)))
+}
+
+/// Why the ACLs of a principal would not apply on every broker now, with the remedy.
+pub async fn obstacle(admin: &Admin, principal: &str) -> Result<Option<String>, ClientError> {
+    if !has_members(principal) {
+        return Ok(None);
+    }
+    match admin.list_roles().await {
+        Err(error) if error.code() == Some(ErrorCode::UnsupportedVersion) => {
+            Ok(Some("a broker knows no groups and roles; it is too old, or not Ottla".to_owned()))
+        }
+        listing => Ok(listing?.obstacle(principal)),
+    }
+}
+
+/// For a cluster without roles. There `Role:x` is the user of that name, as in release 0.1.0.
+pub fn without_roles(mut acl: AclBinding) -> AclBinding {
+    if acl.entry.principal.starts_with("Role:") {
+        acl.entry.principal.insert_str(0, "User:");
+    }
+    acl
+}
+
+/// A warning if the principal is a user that may have been meant as a group or a role.
+pub fn lookalike(principal: &str) -> Option<String> {
+    let name = principal.strip_prefix("User:")?;
+    let (kind, _) = name.split_once(':')?;
+    [GROUP, ROLE].iter().any(|known| known.eq_ignore_ascii_case(kind)).then(|| {
+        format!(
+            "{name:?} is taken as the name of a user. A group is written Group:NAME, and a role \
+             Role:NAME, after \"ottla roles create\""
+        )
+    })
+}
+
+/// Reads the name of a role: `admins`, or `Role:admins`.
+pub fn parse_role(text: &str) -> Result<String, String> {
+    let role = Principal::role(text.strip_prefix("Role:").unwrap_or(text));
+    role.acl_flaw().map_or(Ok(role.name), Err)
+}
+
+/// Reads a member of a role: `alice`, `User:alice` or `Group:ops`.
+pub fn parse_member(text: &str) -> Result<Principal, String> {
+    let member = Principal::parse_any(text)?;
+    member.member_flaw().map_or(Ok(member), Err)
 }

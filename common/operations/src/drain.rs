@@ -49,8 +49,13 @@ pub async fn replicas_left(admin: &Admin, broker: BrokerId) -> Result<usize, Ope
 }
 
 /// Allows new replicas on a broker again. Replicas that were moved away stay where they are.
-pub async fn undo(admin: &Admin, broker: BrokerId) -> Result<(), ClientError> {
-    configs::alter(admin, ConfigResource::broker(broker), vec![ConfigChange::delete(CORDON)]).await
+pub async fn undo(admin: &Admin, broker: BrokerId) -> Result<(), OperationError> {
+    let lift = vec![ConfigChange::delete(CORDON)];
+    configs::alter(admin, ConfigResource::broker(broker), lift).await?;
+    if is_up(admin, broker).await? && is_cordoned(admin, broker).await? {
+        return Err(OperationError::CordonedInFile(broker));
+    }
+    Ok(())
 }
 
 /// Removes the registration and the configs of a broker that is drained and stopped.
@@ -116,12 +121,21 @@ fn configs_path(broker: BrokerId) -> String {
 
 /// Whether the broker takes no new replicas.
 pub(super) async fn is_cordoned(admin: &Admin, broker: BrokerId) -> Result<bool, OperationError> {
-    let entries = configs::describe(admin, ConfigResource::broker(broker)).await;
-    let entries = entries.map_err(|error| OperationError::CordonUnknown { broker, error })?;
-    Ok(entries.iter().any(|entry| {
-        let dirs = entry.value.as_deref().unwrap_or_default();
-        entry.name == CORDON && dirs.split(',').any(|dir| dir.trim() == "*")
-    }))
+    let unknown = |error: ClientError| OperationError::CordonUnknown { broker, error };
+    let entries =
+        configs::describe(admin, ConfigResource::broker(broker)).await.map_err(unknown)?;
+    let entry = entries.iter().find(|entry| entry.name == CORDON);
+    let named = entry.and_then(|entry| entry.value.as_deref()).unwrap_or_default().trim();
+    if named.is_empty() {
+        return Ok(false);
+    }
+    if named.split(',').any(|dir| dir.trim() == "*") {
+        return Ok(true);
+    }
+    // Only the broker can tell: its configs may have relative paths, or `log.dir`.
+    let no_topics: &[&str] = &[];
+    let dirs = admin.describe_log_dirs(broker, Some(no_topics)).await.map_err(unknown)?;
+    Ok(!dirs.is_empty() && dirs.iter().all(|dir| dir.is_cordoned))
 }
 
 /// Keeps new replicas away from a broker. Returns the change that undoes this.

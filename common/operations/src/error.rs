@@ -42,6 +42,11 @@ pub enum OperationError {
     NoLeaderToCopyFrom { broker: BrokerId, partitions: Vec<TopicPartition> },
     #[error("cannot tell if broker {broker} is drained: {error}")]
     CordonUnknown { broker: BrokerId, error: ClientError },
+    #[error(
+        "broker {0} stays closed to new replicas; remove cordoned.log.dirs from its config file, \
+         and restart it"
+    )]
+    CordonedInFile(BrokerId),
     /// A drain failed with `cause`, and undoing its cordon with `error`.
     #[error("{cause}; broker {broker} stays closed to new replicas: {error}")]
     StaysCordoned { broker: BrokerId, cause: Box<Self>, error: ClientError },

@@ -1,12 +1,14 @@
 //! The tasks of operators, each made of several admin requests. They return data and print nothing,
 //! so that `ottla`'s commands and Kafka's tools share them. [`registry`] is a client of schema
-//! registries.
+//! registries, and [`connect`] one of Kafka Connect.
 
 #![deny(clippy::indexing_slicing, clippy::cast_possible_truncation, clippy::cast_sign_loss)]
 
 pub mod acls;
 pub mod balance;
+pub mod bucket;
 pub mod configs;
+pub mod connect;
 pub mod drain;
 mod error;
 pub mod health;

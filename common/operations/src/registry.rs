@@ -29,6 +29,7 @@ pub use error::RegistryError;
 use ottla_client::cluster::Cluster;
 pub use schema::{Reference, Schema, SchemaVersion, indent_json};
 pub use transport::Login;
+pub(crate) use transport::{Server, server};
 use transport::{Transport, broker_tls, single_identity_tls};
 
 /// Requests at once, when many subjects are read.

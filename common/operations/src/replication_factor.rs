@@ -79,13 +79,19 @@ fn resize(
             hosts.entry(added).or_default().replicas += 1;
         } else {
             let followers = replicas.iter().copied().filter(|id| *id != partition.leader_id);
-            let removed =
-                followers.max_by_key(|id| (!partition.isr_nodes.contains(id), crowding(id)))?;
+            let removed = followers.max_by_key(|id| (lag(partition, *id), crowding(id)))?;
             replicas.retain(|id| *id != removed);
             hosts.entry(removed).or_default().replicas -= 1;
         }
     }
     Some(replicas)
+}
+
+/// Orders replicas by how likely they lack records. Without a leader, the ISR is empty.
+fn lag(partition: &Partition, id: i32) -> [bool; 3] {
+    let lacks = |list: &Option<Vec<i32>>| !list.as_ref().is_some_and(|list| list.contains(&id));
+    let Partition { isr_nodes, last_known_elr, eligible_leader_replicas, .. } = partition;
+    [!isr_nodes.contains(&id), lacks(last_known_elr), lacks(eligible_leader_replicas)]
 }
 
 #[cfg(test)]
@@ -112,6 +118,19 @@ mod tests {
         assert_eq!(resized(&three[..1], 2, "aab").unwrap(), [[1, 3]]);
         assert_eq!(resized(&three, 1, "aaa").unwrap().len(), 0);
         assert_eq!(resized(&three, 4, "aaa"), None);
+    }
+
+    #[test]
+    fn without_a_leader_the_replicas_with_all_records_stay() {
+        let offline = [Partition {
+            leader_id: -1,
+            replica_nodes: vec![1, 2, 3],
+            eligible_leader_replicas: Some(vec![2, 3]),
+            last_known_elr: Some(vec![3]),
+            ..Partition::default()
+        }];
+        assert_eq!(resized(&offline, 2, "abc").unwrap(), [[2, 3]]);
+        assert_eq!(resized(&offline, 1, "abc").unwrap(), [[3]]);
     }
 
     #[test]

@@ -87,7 +87,8 @@ pub struct Health {
 
 impl ClusterStatus {
     pub async fn read(admin: &Admin) -> Result<Self, ClientError> {
-        let cluster = admin.describe_cluster(true).await?;
+        // Without fenced brokers, which a broker can list only with the coordinators' help.
+        let cluster = admin.describe_cluster(false).await?;
         let described = topics::describe(admin, &[]).await?;
         let moving = admin.list_partition_reassignments().await?;
         let (mut loads, health) = survey(&described);

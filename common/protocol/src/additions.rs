@@ -23,9 +23,11 @@ pub const OPEN_LISTENERS_TAG: u32 = 10_000;
 pub const TRAFFIC_TAG: u32 = 10_001;
 pub const CATCH_UP_TAG: u32 = 10_003;
 pub const HISTORY_TAG: u32 = 10_020;
+pub const ROLES_TAG: u32 = 10_048;
 pub const REGISTRY_LOG_TAG: u32 = 10_081;
 pub const MIRROR_TAG: u32 = 10_200;
 pub const MIRROR_PEER_TAG: u32 = 10_201;
+pub const BUCKET_TAG: u32 = 10_470;
 
 // DeleteTopics.
 pub const TRASH_TAG: u32 = 10_000;
@@ -40,6 +42,8 @@ pub const ANSWERED_AT_TAG: u32 = 10_001;
 pub const SUCCESSORS_TAG: u32 = 10_002;
 /// In each partition: how far the follower, or all replicas, have compacted.
 pub const CLEANED_OFFSET_TAG: u32 = 10_003;
+/// With OFFSET_MOVED_TO_TIERED_STORAGE: the leader's local start, and the producers there.
+pub const LOCAL_START_TAG: u32 = 10_470;
 /// In the request and in each partition: the filter, the end and the progress of a search.
 pub const SEARCH_TAG: u32 = 10_010;
 
@@ -83,6 +87,10 @@ pub enum OwnRequest {
     History,
     /// Empty, and `TrafficReport`. Needs Describe on the cluster.
     Traffic,
+    /// `RoleRequest` and `RoleListing`. Needs Describe on the cluster, or Alter for a change.
+    Roles,
+    /// Empty, and `BucketReport`. Needs Describe on the cluster.
+    Bucket,
     /// `TrashRequest` and `TrashReply`. Needs the permissions for the deleted topic's name.
     Trash,
     /// Empty. Deletes the carrier's topics without the trash, and needs Delete on them.
@@ -100,13 +108,15 @@ enum Sender {
 
 /// The request, its carrier, its tag and its sender. If a carrier has several of these tags, the
 /// first row counts.
-const OWN_REQUESTS: [(OwnRequest, ApiKey, u32, Sender); 8] = [
+const OWN_REQUESTS: [(OwnRequest, ApiKey, u32, Sender); 10] = [
     (OwnRequest::Mirror, ApiKey::DescribeCluster, MIRROR_TAG, Sender::Anyone),
     (OwnRequest::MirrorPeer, ApiKey::DescribeCluster, MIRROR_PEER_TAG, Sender::Broker),
     (OwnRequest::RegistryLog, ApiKey::DescribeCluster, REGISTRY_LOG_TAG, Sender::Broker),
     (OwnRequest::CatchUp, ApiKey::DescribeCluster, CATCH_UP_TAG, Sender::Broker),
     (OwnRequest::History, ApiKey::DescribeCluster, HISTORY_TAG, Sender::Anyone),
     (OwnRequest::Traffic, ApiKey::DescribeCluster, TRAFFIC_TAG, Sender::Anyone),
+    (OwnRequest::Roles, ApiKey::DescribeCluster, ROLES_TAG, Sender::Anyone),
+    (OwnRequest::Bucket, ApiKey::DescribeCluster, BUCKET_TAG, Sender::Anyone),
     (OwnRequest::Trash, ApiKey::DeleteTopics, TRASH_TAG, Sender::Anyone),
     (OwnRequest::Purge, ApiKey::DeleteTopics, PURGE_TAG, Sender::Anyone),
 ];
@@ -162,6 +172,7 @@ mod tests {
             (OwnRequest::Traffic, ApiKey::DescribeCluster, 10_001, true),
             (OwnRequest::CatchUp, ApiKey::DescribeCluster, 10_003, false),
             (OwnRequest::History, ApiKey::DescribeCluster, 10_020, true),
+            (OwnRequest::Roles, ApiKey::DescribeCluster, 10_048, true),
             (OwnRequest::RegistryLog, ApiKey::DescribeCluster, 10_081, false),
             (OwnRequest::Mirror, ApiKey::DescribeCluster, 10_200, true),
             (OwnRequest::MirrorPeer, ApiKey::DescribeCluster, 10_201, false),

@@ -115,7 +115,7 @@ impl AclBinding {
     pub fn flaw(&self) -> Option<String> {
         let AclEntry { principal, host, .. } = &self.entry;
         let of_principal = match principal.parse::<Principal>() {
-            Ok(principal) => principal.flaw(),
+            Ok(principal) => principal.acl_flaw(),
             Err(error) => Some(error.to_string()),
         };
         let of_host = || {

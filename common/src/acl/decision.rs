@@ -3,14 +3,17 @@
 //! Super users may do everything. For others, any Deny that applies wins over every Allow, however
 //! specific the Allow is. If no entry applies, access is denied, unless no ACL of any principal
 //! covers the resource and `allow.everyone.if.no.acl.found` is set.
+//!
+//! The entries that can apply are those of the user, of everyone, and of its groups and roles.
 
 use std::fmt;
 use std::net::IpAddr;
 
+use super::membership::Membership;
 use super::set::PatternAcls;
 use super::{
-    AclBinding, AclEntry, AclOperation, AclSet, PatternType, Permission, ResourcePattern,
-    ResourceType, WILDCARD,
+    AclBinding, AclEntry, AclOperation, AclSet, LoginGroups, PatternType, Permission,
+    ResourcePattern, ResourceType, WILDCARD,
 };
 use crate::principal::Principal;
 
@@ -26,6 +29,7 @@ pub struct AclPolicy {
 #[derive(Clone, Copy, Debug)]
 pub struct Requester<'a> {
     pub principal: &'a Principal,
+    pub groups: &'a LoginGroups,
     pub host: IpAddr,
 }
 
@@ -42,6 +46,8 @@ pub enum Verdict<'a> {
     SuperUser,
     /// This ACL allows or denies.
     Acl(&'a ResourcePattern, &'a AclEntry),
+    /// This Deny applies since the client may be in its group or role, for the reason given.
+    Presumed(&'a ResourcePattern, &'a AclEntry, &'static str),
     /// ACLs cover the resource, but none applies to this principal, host and operation.
     NoMatchingAcl,
     /// No ACL covers the resource, so `allow.everyone.if.no.acl.found` decides.
@@ -55,7 +61,7 @@ impl Verdict<'_> {
         match self {
             Self::SuperUser => true,
             Self::Acl(_, entry) => entry.permission == Permission::Allow,
-            Self::NoMatchingAcl => false,
+            Self::Presumed(..) | Self::NoMatchingAcl => false,
             Self::NoAcl { is_allowed } => *is_allowed,
         }
     }
@@ -67,6 +73,9 @@ impl fmt::Display for Verdict<'_> {
             Self::SuperUser => formatter.write_str("the principal is in super.users"),
             Self::Acl(pattern, entry) => {
                 AclBinding { pattern: pattern.clone(), entry: entry.clone() }.fmt(formatter)
+            }
+            Self::Presumed(pattern, entry, reason) => {
+                write!(formatter, "{}, because {reason}", Self::Acl(pattern, entry))
             }
             Self::NoMatchingAcl => formatter.write_str("no ACL of the resource allows it"),
             Self::NoAcl { is_allowed } => write!(
@@ -98,15 +107,15 @@ impl AclPolicy {
         let mut verdict = None;
         for found in acls.covering(access.resource_type, access.name) {
             let verdict = verdict.get_or_insert(Verdict::NoMatchingAcl);
-            for entry in applying(found, requester) {
+            for (entry, applied) in applying(acls, found, requester) {
                 match entry.permission {
                     Permission::Deny if entry.operation.denies(access.operation) => {
-                        return Verdict::Acl(&found.pattern, entry);
+                        return applied;
                     }
                     Permission::Allow
                         if !verdict.is_allowed() && entry.operation.allows(access.operation) =>
                     {
-                        *verdict = Verdict::Acl(&found.pattern, entry);
+                        *verdict = applied;
                     }
                     _ => {}
                 }
@@ -129,9 +138,10 @@ impl AclPolicy {
             return Verdict::SuperUser;
         }
         let with = |permission, found: &'a PatternAcls| {
-            let mut entries = applying(found, requester).filter(|e| e.permission == permission);
-            let entry = entries.find(|e| [operation, AclOperation::All].contains(&e.operation))?;
-            Some(Verdict::Acl(&found.pattern, entry))
+            applying(acls, found, requester).find_map(|(entry, applied)| {
+                let is_meant = [operation, AclOperation::All].contains(&entry.operation);
+                (is_meant && entry.permission == permission).then_some(applied)
+            })
         };
         match acls.get(resource_type, PatternType::Literal, WILDCARD) {
             None if self.allow_if_no_acl => return Verdict::NoAcl { is_allowed: true },
@@ -153,15 +163,42 @@ impl AclPolicy {
     }
 }
 
-/// The entries of a pattern for the requester's principal, or for everyone, and for its host.
+/// The entries of a pattern that apply to the requester at its host, each with its verdict.
 fn applying<'a>(
-    acls: &'a PatternAcls,
+    acls: &'a AclSet,
+    found: &'a PatternAcls,
     requester: Requester<'_>,
-) -> impl Iterator<Item = &'a AclEntry> {
-    let Requester { principal, host } = requester;
-    let own = entries_of(&acls.entries, &principal.kind, &principal.name);
-    let of_everyone = entries_of(&acls.entries, "User", WILDCARD);
-    own.iter().chain(of_everyone).filter(move |entry| entry.host.matches(host))
+) -> impl Iterator<Item = (&'a AclEntry, Verdict<'a>)> {
+    let Requester { principal, groups, host } = requester;
+    let own = entries_of(&found.entries, &principal.kind, &principal.name);
+    let of_everyone = entries_of(&found.entries, "User", WILDCARD);
+    let direct = own.iter().chain(of_everyone).map(|entry| (entry, Membership::Yes));
+    let of_groups = entries_of_type(&found.entries, "Group:");
+    let of_groups = of_groups.map(move |(entry, name)| (entry, groups.in_group(name)));
+    let of_roles = entries_of_type(&found.entries, "Role:").filter_map(move |(entry, name)| {
+        Some((entry, acls.role(name)?.membership(&principal.name, groups)))
+    });
+    direct.chain(of_groups).chain(of_roles).filter_map(move |(entry, membership)| {
+        let verdict = match (membership, entry.permission) {
+            (Membership::Yes, _) => Verdict::Acl(&found.pattern, entry),
+            (Membership::InDoubt(reason), Permission::Deny) => {
+                Verdict::Presumed(&found.pattern, entry, reason)
+            }
+            _ => return None,
+        };
+        entry.host.matches(host).then_some((entry, verdict))
+    })
+}
+
+/// The entries whose principal begins with `prefix`, each with the rest. A name that is empty or a
+/// star matches nobody, not even in doubt.
+fn entries_of_type<'a>(
+    sorted: &'a [AclEntry],
+    prefix: &'static str,
+) -> impl Iterator<Item = (&'a AclEntry, &'a str)> {
+    let from = &sorted[sorted.partition_point(|entry| entry.principal.as_str() < prefix)..];
+    let named = from.iter().map_while(move |it| Some((it, it.principal.strip_prefix(prefix)?)));
+    named.filter(|(_, name)| !name.is_empty() && *name != WILDCARD)
 }
 
 fn entries_of<'a>(sorted: &'a [AclEntry], kind: &str, name: &str) -> &'a [AclEntry] {

@@ -1,5 +1,5 @@
-//! All ACLs of a cluster, indexed by pattern. Clones share what they have in common, so a change
-//! costs what it touches, and a lookup visits only the patterns that cover a name.
+//! All ACLs of a cluster, indexed by pattern, and its roles. Clones share what they have in common,
+//! so a change costs what it touches, and a lookup visits only the patterns that cover a name.
 
 use std::collections::BTreeMap;
 use std::iter;
@@ -9,13 +9,14 @@ use imbl::OrdMap;
 
 use super::{
     AclBinding, AclEntry, AclFilter, PatternFilter, PatternType, ResourcePattern, ResourceType,
-    WILDCARD,
+    Role, WILDCARD,
 };
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AclSet {
     /// By the patterns' names. Holds no pattern without entries.
     patterns: BTreeMap<(ResourceType, PatternType), OrdMap<String, Arc<PatternAcls>>>,
+    roles: OrdMap<String, Arc<Role>>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -40,6 +41,23 @@ impl AclSet {
         if by_name.is_empty() {
             self.patterns.remove(&key);
         }
+    }
+
+    /// Replaces a role, or with `None` removes it.
+    pub fn set_role(&mut self, name: String, role: Option<Arc<Role>>) {
+        match role {
+            Some(role) => self.roles.insert(name, role),
+            None => self.roles.remove(&name),
+        };
+    }
+
+    pub fn role(&self, name: &str) -> Option<&Role> {
+        self.roles.get(name).map(|role| &**role)
+    }
+
+    /// Sorted by name.
+    pub fn roles(&self) -> impl Iterator<Item = (&String, &Arc<Role>)> {
+        self.roles.iter()
     }
 
     pub fn is_empty(&self) -> bool {

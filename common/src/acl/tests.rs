@@ -27,8 +27,17 @@ fn set(lines: &[&str]) -> AclSet {
 
 /// The verdict for Alice at 10.1.2.3. Without a topic, she asks for any.
 fn verdict<'a>(policy: &AclPolicy, acls: &'a AclSet, asked: &str) -> Verdict<'a> {
+    verdict_in(&LoginGroups::None, policy, acls, asked)
+}
+
+fn verdict_in<'a>(
+    groups: &LoginGroups,
+    policy: &AclPolicy,
+    acls: &'a AclSet,
+    asked: &str,
+) -> Verdict<'a> {
     let alice = Principal::user("alice");
-    let requester = Requester { principal: &alice, host: [10, 1, 2, 3].into() };
+    let requester = Requester { principal: &alice, groups, host: [10, 1, 2, 3].into() };
     let resource_type = ResourceType::Topic;
     match asked.split_once(' ') {
         Some((operation, name)) => {
@@ -185,4 +194,61 @@ fn an_acl_that_can_never_apply_has_a_flaw() {
     ] {
         assert!(flaw("User:a", "*", pattern.clone()).is_some(), "{pattern}");
     }
+}
+
+/// Whether an Allow for the principal lets Alice read, and whether a Deny for it stops her.
+fn effects(principal: &str, groups: &LoginGroups) -> (bool, bool) {
+    let names = |name: &str| [name.to_owned()].into();
+    let may = |lines: &[&str]| {
+        let mut acls = set(lines);
+        for (name, role) in [
+            ("by-user", Role { users: names("alice"), ..Role::default() }),
+            ("by-group", Role { groups: names("ops"), ..Role::default() }),
+            ("others", Role { users: names("ops"), ..Role::default() }),
+            ("left", Role { deleted_users: names("alice"), ..Role::default() }),
+            ("unreadable", Role::unreadable()),
+        ] {
+            acls.set_role(name.to_owned(), Some(role.into()));
+        }
+        let [one, any] = ["read t", "read"]
+            .map(|asked| verdict_in(groups, &AclPolicy::default(), &acls, asked).is_allowed());
+        assert_eq!(one, any, "{lines:?}");
+        one
+    };
+    let (allow, deny) = (format!("allow {principal} read t"), format!("deny {principal} read t+"));
+    (may(&[&allow]), !may(&[&deny, "allow User:alice read t"]))
+}
+
+#[test]
+fn a_deny_applies_to_all_who_may_be_members_and_an_allow_to_those_who_are() {
+    let (member, doubtful, stranger) = ((true, true), (false, true), (false, false));
+    let logins =
+        [LoginGroups::None, LoginGroups::Claimed(["ops".to_owned()].into()), LoginGroups::Unknown];
+    for (principal, expected) in [
+        ("User:*", [member; 3]),
+        ("User:ops", [stranger; 3]),
+        ("Group:ops", [stranger, member, doubtful]),
+        ("Group:Ops", [stranger, stranger, doubtful]),
+        ("Group:alice", [stranger, stranger, doubtful]),
+        ("Group:*", [stranger; 3]),
+        ("Role:by-user", [member; 3]),
+        ("Role:by-group", [stranger, member, doubtful]),
+        ("Role:others", [stranger; 3]),
+        ("Role:left", [doubtful; 3]),
+        ("Role:unreadable", [doubtful; 3]),
+        ("Role:ops", [stranger; 3]),
+        ("Role:*", [stranger; 3]),
+    ] {
+        let found = logins.each_ref().map(|groups| effects(principal, groups));
+        assert_eq!(found, expected, "{principal}");
+    }
+}
+
+#[test]
+fn groups_make_no_super_user_and_keep_to_the_host_of_their_acl() {
+    let super_users = AclPolicy::parse_super_users("Group:ops").unwrap();
+    let policy = AclPolicy { super_users, allow_if_no_acl: false };
+    let groups = LoginGroups::Claimed(["ops".to_owned()].into());
+    let acls = set(&["allow Group:ops read t 10.9.9.9"]);
+    assert_eq!(verdict_in(&groups, &policy, &acls, "read t"), Verdict::NoMatchingAcl);
 }

@@ -22,7 +22,7 @@ const SECRET_PATHS: [&str; 6] = [
 
 /// The cluster's children of the root, besides those in [`PARENT_PATHS`]. Any others belong to
 /// applications that share the ensemble.
-const TOP_PATHS: [&str; 8] = [
+const TOP_PATHS: [&str; 9] = [
     "/adoption",
     "/controller",
     "/controller_epoch",
@@ -31,6 +31,7 @@ const TOP_PATHS: [&str; 8] = [
     "/kafka-acl",
     "/kafka-acl-extended",
     "/latest_producer_id_block",
+    "/remote_logs",
 ];
 
 /// A node that exists for a moment, so that a broker learns its own identities.
@@ -45,7 +46,8 @@ pub fn is_secret(path: &str) -> bool {
     rests.into_iter().any(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
-fn is_the_clusters(path: &str) -> bool {
+/// Whether a child of the root belongs to the cluster.
+pub fn is_the_clusters(path: &str) -> bool {
     TOP_PATHS.contains(&path) || PARENT_PATHS.contains(&path)
 }
 

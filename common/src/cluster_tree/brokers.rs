@@ -38,16 +38,41 @@ pub struct BrokerRegistration {
     /// A restarted broker that finds its own lock files here, and can lock them, knows that this
     /// process has ended. It need not wait for the session to expire.
     pub lock_files: Vec<String>,
+    /// Whether its listeners take the Kafka clients that coordinators hand over.
+    pub takes_handovers: bool,
     /// The listeners that serve other machines without a login. Only shown to people.
     pub open_listeners: Vec<String>,
     /// Whether it writes a [`LogReport`](super::LogReport) for partitions without a leader.
     pub reports_logs: bool,
     /// Whether it knows mirrored topics. A broker that does not would write to them.
     pub knows_mirrors: bool,
+    /// Whether it knows ACLs for groups and roles. A broker that does not ignores their denials.
+    pub knows_roles: bool,
+    /// Whether one of its listeners reads groups from OAuth tokens.
+    pub reads_groups: bool,
     /// Whether its transaction coordinator keeps the outcomes that deleted topics are owed.
     pub keeps_outcomes: bool,
     /// Whether it writes a [`DiskReport`](super::DiskReport), and heeds those of others.
     pub watches_disks: bool,
+    pub log_dirs: RegisteredLogDirs,
+    /// Whether it has a bucket. A broker without one cannot serve evicted records.
+    pub has_bucket: bool,
+}
+
+/// What other brokers need to tell whether all log directories of a broker are cordoned. Empty for
+/// brokers of release 0.1.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RegisteredLogDirs {
+    /// Absolute.
+    pub paths: Vec<String>,
+    /// `cordoned.log.dirs` of its file, with absolute paths.
+    pub cordoned: Vec<String>,
+}
+
+impl RegisteredLogDirs {
+    fn is_empty(&self) -> bool {
+        self.paths.is_empty()
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -80,6 +105,8 @@ struct BrokerJson {
     shutting_down: bool,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     lock_files: Vec<String>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    takes_handovers: bool,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     open_listeners: Vec<String>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -87,9 +114,17 @@ struct BrokerJson {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     knows_mirrors: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    knows_roles: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    reads_groups: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     keeps_outcomes: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     watches_disks: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    has_bucket: bool,
+    #[serde(default, skip_serializing_if = "RegisteredLogDirs::is_empty")]
+    log_dirs: RegisteredLogDirs,
 }
 
 impl BrokerRegistration {
@@ -118,11 +153,16 @@ impl BrokerRegistration {
             features: self.features.clone(),
             shutting_down: self.shutting_down,
             lock_files: self.lock_files.clone(),
+            takes_handovers: self.takes_handovers,
             open_listeners: self.open_listeners.clone(),
             reports_logs: self.reports_logs,
             knows_mirrors: self.knows_mirrors,
+            knows_roles: self.knows_roles,
+            reads_groups: self.reads_groups,
             keeps_outcomes: self.keeps_outcomes,
             watches_disks: self.watches_disks,
+            has_bucket: self.has_bucket,
+            log_dirs: self.log_dirs.clone(),
         })
     }
 
@@ -137,11 +177,16 @@ impl BrokerRegistration {
             shutting_down: json.shutting_down,
             registered_at_ms: json.timestamp.parse().unwrap_or(0),
             lock_files: json.lock_files,
+            takes_handovers: json.takes_handovers,
             open_listeners: json.open_listeners,
             reports_logs: json.reports_logs,
             knows_mirrors: json.knows_mirrors,
+            knows_roles: json.knows_roles,
+            reads_groups: json.reads_groups,
             keeps_outcomes: json.keeps_outcomes,
             watches_disks: json.watches_disks,
+            has_bucket: json.has_bucket,
+            log_dirs: json.log_dirs,
         })
     }
 }
@@ -187,6 +232,11 @@ pub struct BrokerDirectories {
     /// and partition number.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub last_ends: BTreeMap<TopicId, BTreeMap<i32, LogPosition>>,
+    /// Its advertised host and port for each listener, to show while it is down.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub addresses: BTreeMap<String, (String, u16)>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rack: Option<String>,
 }
 
 impl BrokerDirectories {
@@ -194,7 +244,7 @@ impl BrokerDirectories {
     pub const PARENT: &str = "/brokers/directories";
 
     pub fn new(directories: BTreeSet<Uuid>, generations: BTreeMap<Uuid, i64>) -> Self {
-        Self { version: 1, directories, generations, last_ends: BTreeMap::new() }
+        Self { version: 1, directories, generations, ..Self::default() }
     }
 
     pub fn path(broker_id: BrokerId) -> String {

@@ -10,10 +10,15 @@ fn text(data: Vec<u8>) -> String {
 #[test]
 fn a_broker_registration_has_kafkas_json() {
     let mut broker = BrokerRegistration {
+        takes_handovers: false,
         reports_logs: false,
         knows_mirrors: false,
+        knows_roles: false,
+        reads_groups: false,
         keeps_outcomes: false,
         watches_disks: false,
+        has_bucket: false,
+        log_dirs: RegisteredLogDirs::default(),
         endpoints: vec![
             Endpoint {
                 listener: "INTERNAL".to_owned(),

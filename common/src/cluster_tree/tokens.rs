@@ -19,6 +19,9 @@ pub struct DelegationToken {
     pub expires_at_ms: i64,
     /// No renewal extends it beyond this.
     pub max_at_ms: i64,
+    /// Whether the owner created it with a kind of login that has no groups. The owner of any other
+    /// token may be in any group.
+    pub has_no_groups: bool,
 }
 
 /// Kafka's JSON, in which principals are percent-encoded.
@@ -34,6 +37,9 @@ struct Stored {
     max_timestamp: i64,
     expiry_timestamp: i64,
     token_id: String,
+    /// Our addition.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    has_no_groups: bool,
 }
 
 impl DelegationToken {
@@ -61,6 +67,7 @@ impl DelegationToken {
             max_timestamp: self.max_at_ms,
             expiry_timestamp: self.expires_at_ms,
             token_id: self.id.clone(),
+            has_no_groups: self.has_no_groups,
         })
     }
 
@@ -78,6 +85,7 @@ impl DelegationToken {
             expires_at_ms: stored.expiry_timestamp,
             max_at_ms: stored.max_timestamp,
             id: stored.token_id,
+            has_no_groups: stored.has_no_groups,
         })
     }
 }

@@ -1,6 +1,8 @@
 //! Where a client gets its tokens for OAUTHBEARER: from a file, from an OAuth provider with its
-//! client ID and secret (RFC 6749, section 4.4), or by signing them for Amazon MSK.
+//! client ID and secret (RFC 6749, section 4.4), from a person's single sign-on, or by signing them
+//! for Amazon MSK.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::Value;
@@ -8,9 +10,11 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use super::iam::IamSigner;
+use super::sasl::{SaslLogin, SaslMechanism};
 use crate::clock::wall_time_ms;
 use crate::config::Secret;
 use crate::http_client::{self, FetchError};
+use crate::oidc::{self, SignOn};
 use crate::text::percent_encoded;
 use crate::tls::ConnectorOptions;
 
@@ -26,6 +30,7 @@ pub struct BearerSource {
 enum TokenOrigin {
     Endpoint(Box<TokenEndpoint>),
     Iam(IamSigner),
+    Person(Arc<SignOn>),
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -46,6 +51,23 @@ impl PartialEq for BearerSource {
 
 impl Eq for BearerSource {}
 
+impl SaslLogin {
+    /// A login with a person's own tokens. `user` names the person in messages only.
+    pub fn of_person(sign_on: Arc<SignOn>, user: String) -> Self {
+        let source =
+            BearerSource { origin: TokenOrigin::Person(sign_on), cached: Mutex::default() };
+        let mechanism = SaslMechanism::OauthBearer(Arc::new(source));
+        Self { mechanism, user, password: Secret::default() }
+    }
+
+    /// `None` unless the login comes from [`SaslLogin::of_person`].
+    pub fn sign_on(&self) -> Option<&Arc<SignOn>> {
+        let SaslMechanism::OauthBearer(source) = &self.mechanism else { return None };
+        let TokenOrigin::Person(sign_on) = &source.origin else { return None };
+        Some(sign_on)
+    }
+}
+
 impl BearerSource {
     pub(super) fn new(endpoint: TokenEndpoint) -> Self {
         Self { origin: TokenOrigin::Endpoint(Box::new(endpoint)), cached: Mutex::default() }
@@ -59,13 +81,11 @@ impl BearerSource {
     pub(super) async fn message(&self, id: &str, secret: &Secret) -> Result<String, String> {
         let (url, extensions) = match &self.origin {
             TokenOrigin::Endpoint(endpoint) => (&*endpoint.url, endpoint.extensions.as_slice()),
-            TokenOrigin::Iam(_) => ("", [].as_slice()),
+            TokenOrigin::Iam(_) | TokenOrigin::Person(_) => ("", [].as_slice()),
         };
         let (token, url) = (self.token(id, secret).await, http_client::shown_url(url));
         let token = token.map_err(|error| format!("cannot get a token from {url}: {error}"))?;
-        let extensions: String =
-            extensions.iter().flat_map(|pair| [pair.as_str(), "\x01"]).collect();
-        Ok(format!("n,,\x01auth=Bearer {}\x01{extensions}\x01", token.expose()))
+        Ok(first_message(&token, extensions))
     }
 
     /// Makes the next login ask the provider again, after a broker has refused the token.
@@ -78,6 +98,7 @@ impl BearerSource {
         let endpoint = match &self.origin {
             TokenOrigin::Endpoint(endpoint) => endpoint,
             TokenOrigin::Iam(signer) => return Ok(signer.token(id, secret, wall_time_ms() / 1000)),
+            TokenOrigin::Person(sign_on) => return Ok(sign_on.access_token().await?),
         };
         // Read for each login, since the file is replaced before the token expires.
         if let Some(path) = http_client::file_path(&endpoint.url) {
@@ -112,9 +133,14 @@ impl TokenEndpoint {
         if response.status.is_success() {
             return Ok(answer);
         }
-        let code = answer.get("error").map(|code| format!(" ({code})")).unwrap_or_default();
+        let code = oidc::error_code(&answer).map(|code| format!(" ({code})")).unwrap_or_default();
         Err(format!("the server answers {}{code}", response.status).into())
     }
+}
+
+pub(super) fn first_message(token: &Secret, extensions: &[String]) -> String {
+    let extensions: String = extensions.iter().flat_map(|pair| [pair.as_str(), "\x01"]).collect();
+    format!("n,,\x01auth=Bearer {}\x01{extensions}\x01", token.expose())
 }
 
 fn checked(text: &str) -> Result<Secret, FetchError> {

@@ -15,6 +15,9 @@ pub enum ClientError {
     /// The broker and this client do not accept each other's TLS settings.
     #[error("cannot connect to broker {address}: {reason}")]
     Tls { address: String, reason: String },
+    /// A person's token has expired, and the identity provider is unavailable.
+    #[error("{reason}")]
+    NoToken { reason: String },
     #[error("invalid address {address:?}: expected host:port")]
     InvalidAddress { address: String },
     #[error("cannot reach any bootstrap server; last error: {reason}")]
@@ -126,6 +129,7 @@ impl ClientError {
         match self {
             Self::Connect { .. }
             | Self::NoBootstrapServer { .. }
+            | Self::NoToken { .. }
             | Self::Disconnected { .. }
             | Self::TimedOut { .. }
             | Self::NoLeader { .. }

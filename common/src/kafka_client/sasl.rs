@@ -5,9 +5,11 @@ use std::sync::Arc;
 
 use super::bearer::{BearerSource, TokenEndpoint};
 use super::iam::IamSigner;
+use super::kerberos;
 use crate::config::{ConfigError, Secret, Settings};
 use crate::http_client;
 use crate::jaas::{self, LoginModule};
+use crate::kerberos::{KRB5_MODULE, KerberosClient, MECHANISM as GSSAPI};
 use crate::scram::ScramMechanism;
 use crate::tls::properties::SslProperties;
 
@@ -33,8 +35,11 @@ const IAM_MODULE: &str = "software.amazon.msk.auth.iam.IAMLoginModule";
 const IAM_HANDLER: &str = "software.amazon.msk.auth.iam.IAMOAuthBearerLoginCallbackHandler";
 
 /// The keys that [`SaslLogin::from_properties`] reads.
-pub const SASL_KEYS: [&str; 19] = [
+pub const SASL_KEYS: [&str; 22] = [
     JAAS,
+    kerberos::KEYTAB,
+    kerberos::PRINCIPAL,
+    kerberos::SERVICE,
     "sasl.mechanism",
     "sasl.mechanisms",
     "sasl.password",
@@ -72,6 +77,7 @@ pub enum SaslMechanism {
     /// SCRAM with a delegation token.
     Token(ScramMechanism),
     OauthBearer(Arc<BearerSource>),
+    Gssapi(Arc<KerberosClient>),
 }
 
 impl SaslMechanism {
@@ -81,6 +87,7 @@ impl SaslMechanism {
             Self::Plain => "PLAIN",
             Self::Scram(mechanism) | Self::Token(mechanism) => mechanism.name(),
             Self::OauthBearer(_) => "OAUTHBEARER",
+            Self::Gssapi(_) => GSSAPI,
         }
     }
 }
@@ -130,13 +137,19 @@ impl SaslLogin {
         if let Some(key) = aws_key {
             return Err(properties.invalid(key, "needs sasl.mechanism=OAUTHBEARER"));
         }
+        // Kafka's default, so files for Kerberos often name no mechanism.
+        let has_kerberos = properties.value(&[kerberos::SERVICE, kerberos::KEYTAB]).is_some()
+            || properties.value(&[JAAS]).is_some_and(|text| text.contains(KRB5_MODULE));
+        if name == GSSAPI || name.is_empty() && has_kerberos {
+            return Self::with_kerberos(properties);
+        }
         let (plain, scram) = (jaas::PLAIN_MODULE, jaas::SCRAM_MODULE);
         let (mechanism, classes) = match ScramMechanism::from_name(&name) {
             Some(mechanism) => (SaslMechanism::Scram(mechanism), [scram, plain]),
             None if name == "PLAIN" => (SaslMechanism::Plain, [plain, scram]),
             None if name == "OAUTHBEARER" => return Self::with_bearer(properties),
             None => {
-                let reason = "expected SCRAM-SHA-512, SCRAM-SHA-256, PLAIN or OAUTHBEARER";
+                let reason = "expected SCRAM-SHA-512, SCRAM-SHA-256, PLAIN, OAUTHBEARER or GSSAPI";
                 return Err(properties.invalid("sasl.mechanism", reason));
             }
         };
@@ -168,6 +181,14 @@ impl SaslLogin {
             mechanism = SaslMechanism::Token(scram);
         }
         Ok(Self { mechanism, user: user.expose().to_owned(), password: password.clone() })
+    }
+
+    fn with_kerberos(properties: SaslProperties<'_>) -> Result<Self, ConfigError> {
+        let module = properties.module([KRB5_MODULE; 2])?;
+        let client = kerberos::client(&|key| properties.value(&[key]), module.as_ref());
+        let client = client.map_err(|(key, reason)| properties.invalid(key, &reason))?;
+        let (user, password) = (client.principal.clone().unwrap_or_default(), Secret::default());
+        Ok(Self { mechanism: SaslMechanism::Gssapi(Arc::new(client)), user, password })
     }
 
     /// The key comes from these settings alone. A broker that looked for one on its machine would
@@ -277,7 +298,7 @@ mod tests {
         assert_eq!(token.mechanism, SaslMechanism::Token(ScramMechanism::Sha512));
         let unfinished = login(&java).unwrap_err();
         assert!(!format!("{token:?} {unfinished}").contains("hush"));
-        assert!(login("sasl.mechanism=GSSAPI").unwrap_err().contains("SCRAM-SHA-512"));
+        assert!(login("sasl.mechanism=NTLM").unwrap_err().contains("SCRAM-SHA-512"));
     }
 
     const IAM_KEYS: &str = "sasl.aws.region=eu-west-1\nsasl.aws.access.key.id=FAKEKEYID\n\

@@ -44,7 +44,9 @@ impl ClientSecurity {
         let secret = match mechanism {
             SaslMechanism::Plain => "password",
             SaslMechanism::OauthBearer(_) => "token",
-            SaslMechanism::Scram(_) | SaslMechanism::Token(_) => return None,
+            SaslMechanism::Scram(_) | SaslMechanism::Token(_) | SaslMechanism::Gssapi(_) => {
+                return None;
+            }
         };
         let address = addresses.iter().find(|address| !is_loopback_host(host_of(address)))?;
         Some(format!(

@@ -41,7 +41,10 @@ struct Levels {
 
 impl Levels {
     fn of(&self, logger: &str) -> LevelFilter {
-        around(logger).find_map(|logger| self.set.get(logger)).copied().unwrap_or(self.root)
+        // That crate logs each retry, hundreds a second in an outage. We log the outage once.
+        let is_chatty = self.root == LevelFilter::INFO && logger.starts_with("object_store");
+        let usual = if is_chatty { LevelFilter::WARN } else { self.root };
+        around(logger).find_map(|logger| self.set.get(logger)).copied().unwrap_or(usual)
     }
 }
 
@@ -100,6 +103,11 @@ impl LogLevels {
             loggers.into_iter().map(|logger| (logger.to_owned(), levels.of(logger))).collect();
         all.insert(ROOT.to_owned(), levels.root);
         all
+    }
+
+    /// The effective level of a logger, also of one that is not known yet.
+    pub fn of(&self, logger: &str) -> LevelFilter {
+        self.shared.levels.read().of(logger)
     }
 
     /// Sets the level of a logger and of those below it that have none of their own.
@@ -176,6 +184,17 @@ mod tests {
         assert_eq!(of("ottla_storage::cleaner::pass"), LevelFilter::TRACE);
         assert_eq!(of("ottla_groups::shard"), LevelFilter::OFF);
         assert_eq!(of("ottla_coordinator::tree"), LevelFilter::WARN);
+    }
+
+    #[test]
+    fn retries_of_requests_to_the_bucket_are_logged_only_when_asked_for() {
+        let of = |filter: &str| {
+            let levels: LogLevels = filter.parse().unwrap();
+            let levels = levels.shared.levels.read().clone();
+            levels.of("object_store::client::retry")
+        };
+        assert_eq!(of("info"), LevelFilter::WARN);
+        assert_eq!(of("info,object_store=info"), LevelFilter::INFO);
     }
 
     fn log() {

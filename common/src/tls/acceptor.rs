@@ -4,22 +4,26 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
+use serde_bytes::ByteBuf;
 use tokio::io::BufReader;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
-use tokio_rustls::rustls::ServerConfig;
+use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
 use tokio_rustls::rustls::server::NoServerSessionStorage;
+use tokio_rustls::rustls::server::danger::ClientCertVerifier;
 use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
+use tokio_rustls::rustls::{Error, ServerConfig};
 
 use super::chain::Trust;
 use super::connector::{Connector, client_config, client_config_trusting};
-use super::error::{HandshakeError, TlsError};
+use super::error::{HandshakeError, TlsError, explain};
 use super::options::{AcceptorOptions, ClientAuth, ConnectorOptions};
 use super::reload::{self, Stamps};
 use super::revocation::Revocations;
 use super::store_source::StoreSource;
 use super::stream::Stream;
-use super::verifier::ClientVerifier;
+use super::subject::{self, Spelling};
+use super::verifier::{Anyone, ClientVerifier};
 use super::{certificate, stores};
 
 /// Accepts TLS connections. Clones share the certificates.
@@ -38,6 +42,10 @@ struct Shared {
 
 struct Loaded {
     config: Arc<ServerConfig>,
+    /// The same, but with [`Anyone`] in place of `verifier`.
+    config_for_anyone: Arc<ServerConfig>,
+    /// `None` if clients are not asked for certificates.
+    verifier: Option<Arc<dyn ClientCertVerifier>>,
     /// Its chain is never empty.
     key: Arc<CertifiedKey>,
     /// Whether the trust store accepted the certificate as that of a server when it was loaded.
@@ -72,11 +80,30 @@ impl Acceptor {
     /// Performs the handshake. The caller limits its duration.
     pub async fn accept(&self, socket: TcpStream) -> Result<Stream, HandshakeError> {
         let config = Arc::clone(&self.0.current.load().config);
-        // `Stream` requires a `BufReader`, but a server has many idle connections and a buffer for
-        // each would waste memory. Every read bypasses a buffer of one byte.
-        let socket = BufReader::with_capacity(1, socket);
-        let stream = TlsAcceptor::from(config).accept(socket).await?;
-        Ok(Stream::Tls(Box::new(stream.into())))
+        handshake(config, socket).await
+    }
+
+    /// Like [`Self::accept`], but asks for a certificate and accepts any or none. The stream's peer
+    /// is nobody until [`Self::judge`] has accepted its certificates.
+    pub async fn accept_anyone(&self, socket: TcpStream) -> Result<Stream, HandshakeError> {
+        let config = Arc::clone(&self.0.current.load().config_for_anyone);
+        handshake(config, socket).await
+    }
+
+    /// Decides about a client's certificates as [`Self::accept`] does. Returns the subject as Java
+    /// writes it, or `None` if the client is accepted without a certificate.
+    pub fn judge(&self, certificates: &[ByteBuf]) -> Result<Option<String>, HandshakeError> {
+        let Some(verifier) = self.0.current.load().verifier.clone() else { return Ok(None) };
+        let chain: Vec<_> =
+            certificates.iter().map(|der| CertificateDer::from(der.as_slice())).collect();
+        let judged = match chain.split_first() {
+            None if verifier.client_auth_mandatory() => Err(Error::NoCertificatesPresented),
+            None => Ok(None),
+            Some((own, others)) => verifier
+                .verify_client_cert(own, others, UnixTime::now())
+                .map(|_| subject::of(own, Spelling::Java)),
+        };
+        judged.map_err(|error| HandshakeError::Refused(explain(&error)))
     }
 
     /// The earliest expiry of any certificate in the served chain, in seconds since 1970.
@@ -120,6 +147,14 @@ impl Acceptor {
     }
 }
 
+async fn handshake(config: Arc<ServerConfig>, socket: TcpStream) -> Result<Stream, HandshakeError> {
+    // `Stream` requires a `BufReader`, but a server has many idle connections and a buffer for
+    // each would waste memory. Every read bypasses a buffer of one byte.
+    let socket = BufReader::with_capacity(1, socket);
+    let stream = TlsAcceptor::from(config).accept(socket).await?;
+    Ok(Stream::Tls(Box::new(stream.into())))
+}
+
 fn stamps(options: &AcceptorOptions) -> Stamps {
     Stamps::of(Some(&options.key_store), options.trust_store.as_ref())
 }
@@ -136,39 +171,50 @@ fn dialling(options: &AcceptorOptions, checks_name: bool) -> ConnectorOptions {
 
 fn load(options: &AcceptorOptions) -> Result<Loaded, TlsError> {
     let key = stores::certified_key(&options.key_store)?;
-    let config = server_config(options, options.client_auth, &key)?;
+    let verifier = client_verifier(options)?;
+    let config = server_config(options, verifier.clone(), &key)?;
+    let config_for_anyone = server_config(options, Some(Arc::new(Anyone)), &key)?;
     let is_trusted = options.reload_checks.keeps_trust
         && options.trust_store.is_some()
         && try_as_trusted(options, &key).is_ok();
     let revocations = options.trust_store.as_ref().map(|store| Revocations::of(store, &[]));
     let revocations = revocations.transpose()?;
     let next_revocations_s = revocations.and_then(|revocations| revocations.next_update_s);
-    Ok(Loaded { config, key, is_trusted, next_revocations_s })
+    Ok(Loaded { config, config_for_anyone, verifier, key, is_trusted, next_revocations_s })
+}
+
+fn client_verifier(
+    options: &AcceptorOptions,
+) -> Result<Option<Arc<dyn ClientCertVerifier>>, TlsError> {
+    match (options.client_auth, &options.trust_store) {
+        (ClientAuth::None, _) => Ok(None),
+        (_, None) => {
+            let reason = "client certificates are requested, but no trust store says whose count";
+            Err(TlsError::setting("ssl.truststore.location", reason))
+        }
+        (client_auth, Some(store)) => {
+            let is_mandatory = client_auth == ClientAuth::Need;
+            Ok(Some(Arc::new(ClientVerifier::new(stores::trust(store)?, is_mandatory))))
+        }
+    }
 }
 
 fn server_config(
     options: &AcceptorOptions,
-    client_auth: ClientAuth,
+    verifier: Option<Arc<dyn ClientCertVerifier>>,
     key: &Arc<CertifiedKey>,
 ) -> Result<Arc<ServerConfig>, TlsError> {
     let provider = options.protocols.provider()?;
     let config = ServerConfig::builder_with_provider(Arc::clone(&provider));
     let config = config.with_protocol_versions(&options.protocols.versions()?)?;
-    let config = match (client_auth, &options.trust_store) {
-        (ClientAuth::None, _) => config.with_no_client_auth(),
-        (_, None) => {
-            let reason = "client certificates are requested, but no trust store says whose count";
-            return Err(TlsError::setting("ssl.truststore.location", reason));
-        }
-        (_, Some(store)) => {
-            let is_mandatory = client_auth == ClientAuth::Need;
-            let verifier = ClientVerifier::new(stores::trust(store)?, is_mandatory);
-            config.with_client_cert_verifier(Arc::new(verifier))
-        }
+    let asks_for_certificates = verifier.is_some();
+    let config = match verifier {
+        None => config.with_no_client_auth(),
+        Some(verifier) => config.with_client_cert_verifier(verifier),
     };
     let mut config = config.with_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(key))));
     config.ignore_client_order = !options.protocols.cipher_suites.is_empty();
-    if client_auth != ClientAuth::None {
+    if asks_for_certificates {
         // A resumed session would skip the check that the client's certificate is still valid.
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
@@ -187,7 +233,7 @@ fn try_out(options: &AcceptorOptions, new: &Loaded) -> Result<(), TlsError> {
         let own = vec![new.key.end_entity_cert()?.clone().into_owned()];
         let own = Trust::new(own, Revocations::default());
         let own = own.map_err(|why| TlsError::store(&options.key_store, why))?;
-        let server = server_config(options, ClientAuth::None, &new.key)?;
+        let server = server_config(options, None, &new.key)?;
         (client_config_trusting(&any, own)?, server)
     };
     reload::try_handshake(client, server).map_err(|why| TlsError::store(&options.key_store, why))
@@ -196,6 +242,6 @@ fn try_out(options: &AcceptorOptions, new: &Loaded) -> Result<(), TlsError> {
 /// Performs a handshake with a client that has the server's trust store and no certificate.
 fn try_as_trusted(options: &AcceptorOptions, key: &Arc<CertifiedKey>) -> Result<(), TlsError> {
     let client = client_config(&ConnectorOptions { key_store: None, ..dialling(options, false) })?;
-    let server = server_config(options, ClientAuth::None, key)?;
+    let server = server_config(options, None, key)?;
     reload::try_handshake(client, server).map_err(|why| TlsError::store(&options.key_store, why))
 }

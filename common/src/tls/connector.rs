@@ -16,9 +16,10 @@ use tokio_rustls::rustls::sign::SingleCertAndKey;
 use super::chain::Trust;
 use super::error::{HandshakeError, TlsError};
 use super::options::ConnectorOptions;
+use super::protocols::TlsProtocols;
 use super::reload::{CHECKED_EVERY, Stamps};
 use super::stream::Stream;
-use super::verifier::ServerVerifier;
+use super::verifier::{Anyone, ServerVerifier};
 use super::{certificate, stores};
 use crate::log_throttle::LogThrottle;
 
@@ -134,6 +135,32 @@ impl Connector {
         *seen = now;
         Ok(true)
     }
+}
+
+/// Performs a handshake without judging the server's certificate. Before it sends anything secret,
+/// the caller must authenticate the server with a proof that covers [`Stream::channel_binding`].
+pub(crate) async fn connect_to_anyone(
+    host: &str,
+    socket: TcpStream,
+) -> Result<Stream, HandshakeError> {
+    let invalid = || HandshakeError::Refused(format!("{host:?} is not a valid host name"));
+    let name = certificate::server_name(host).ok_or_else(invalid)?;
+    let config = config_for_anyone().map_err(|error| HandshakeError::Refused(error.to_string()))?;
+    let socket = BufReader::with_capacity(1, socket);
+    let stream = TlsConnector::from(Arc::new(config)).connect(name, socket).await?;
+    Ok(Stream::Tls(Box::new(stream.into())))
+}
+
+fn config_for_anyone() -> Result<ClientConfig, TlsError> {
+    let protocols = TlsProtocols::default();
+    let config = ClientConfig::builder_with_provider(protocols.provider()?);
+    let config = config.with_protocol_versions(&protocols.versions()?)?;
+    let config = config.dangerous().with_custom_certificate_verifier(Arc::new(Anyone));
+    let mut config = config.with_no_client_auth();
+    config.resumption = Resumption::disabled();
+    // In TLS 1.2, only the extended master secret makes the binding unique (RFC 9266).
+    config.require_ems = true;
+    Ok(config)
 }
 
 fn stamps(options: &ConnectorOptions) -> Stamps {

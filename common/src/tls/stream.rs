@@ -5,6 +5,7 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
+use serde_bytes::ByteBuf;
 use tokio::io::{AsyncRead, AsyncWrite, BufReader, ReadBuf, ReadHalf, WriteHalf};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
@@ -49,6 +50,24 @@ impl Stream {
     pub fn peer_has_name(&self, host: &str) -> bool {
         let both = self.peer_certificate().zip(certificate::server_name(host));
         both.is_some_and(|(own, name)| certificate::check_name(own, &name).is_ok())
+    }
+
+    /// The certificates that the peer has presented, in DER, its own first.
+    pub fn peer_certificates(&self) -> Vec<ByteBuf> {
+        let Self::Tls(stream) = self else { return Vec::new() };
+        let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
+        chain.iter().map(|der| ByteBuf::from(der.to_vec())).collect()
+    }
+
+    /// A value that only the two ends of this TLS session share (RFC 9266); zeros without TLS.
+    pub(crate) fn channel_binding(&self) -> io::Result<[u8; 32]> {
+        let (zeros, label) = ([0; 32], b"EXPORTER-Channel-Binding");
+        let Self::Tls(stream) = self else { return Ok(zeros) };
+        let exported = match &**stream {
+            TlsStream::Client(own) => own.get_ref().1.export_keying_material(zeros, label, None),
+            TlsStream::Server(own) => own.get_ref().1.export_keying_material(zeros, label, None),
+        };
+        exported.map_err(io::Error::other)
     }
 
     fn peer_certificate(&self) -> Option<&CertificateDer<'static>> {

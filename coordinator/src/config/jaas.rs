@@ -1,4 +1,5 @@
-//! Parses the part of a JAAS file that ZooKeeper's server uses: the users in its `Server` section.
+//! Parses the part of a JAAS file that ZooKeeper's server uses: the users in its `Server` section,
+//! or the keytab of its `Krb5LoginModule`.
 //! `zookeeper.jaas.file` names the file; ZooKeeper clients log in as these users with SASL.
 //!
 //! ```text
@@ -12,10 +13,21 @@ use std::collections::BTreeMap;
 
 use ottla_common::config::Secret;
 use ottla_common::jaas::{self, Token};
+use ottla_common::kerberos::{KRB5_MODULE, ServiceKey, krb5_module_in};
 
 /// The users in the section `Server` and their passwords. `None` if the file has no such section.
 /// Any word of the file may be a password, so an error quotes none but a login module's name.
 pub(crate) fn server_users(text: &str) -> Result<Option<BTreeMap<String, Secret>>, String> {
+    server_section(text)?.map(|section| users(&section)).transpose()
+}
+
+/// The principal and the keytab in the section `Server`, if that has a `Krb5LoginModule`.
+pub(crate) fn server_key(text: &str) -> Result<Option<ServiceKey>, String> {
+    let module = server_section(text)?.and_then(|section| krb5_module_in(&section));
+    module.as_ref().map(ServiceKey::of).transpose()
+}
+
+fn server_section(text: &str) -> Result<Option<Vec<Token>>, String> {
     let mut tokens = jaas::tokens(text)?.into_iter().peekable();
     let mut number = 0;
     while let Some(name) = tokens.next() {
@@ -27,7 +39,7 @@ pub(crate) fn server_users(text: &str) -> Result<Option<BTreeMap<String, Secret>
             tokens.by_ref().take_while(|it| *it != Token::Sign('}')).collect();
         tokens.next_if_eq(&Token::Sign(';'));
         if matches!(name, Token::Text(name) if name == "Server") {
-            return users(&section).map(Some);
+            return Ok(Some(section));
         }
     }
     Ok(None)
@@ -38,8 +50,10 @@ fn users(section: &[Token]) -> Result<BTreeMap<String, Secret>, String> {
         Some(Token::Text(module)) if module.ends_with("Module") => module,
         _ => return Err("the section Server names no login module".to_owned()),
     };
-    if !module.ends_with("DigestLoginModule") {
-        return Err(format!("the login module {module} is not offered, only DigestLoginModule"));
+    if !module.ends_with("DigestLoginModule") && module != KRB5_MODULE {
+        return Err(format!(
+            "the login module {module} is not offered, only DigestLoginModule and {KRB5_MODULE}"
+        ));
     }
     let mut users = BTreeMap::new();
     for triple in section.windows(3) {
@@ -80,7 +94,8 @@ mod tests {
     #[test]
     fn what_is_not_offered_or_broken_is_told() {
         let kerberos = "Server { com.sun.security.auth.module.Krb5LoginModule required; };";
-        assert!(server_users(kerberos).unwrap_err().contains("Krb5LoginModule"));
+        assert!(server_key(kerberos).unwrap_err().contains("keyTab"));
+        assert!(server_users("Server { a.LdapModule required; };").unwrap_err().contains("Ldap"));
         assert!(server_users("Server { a \"b").is_err());
         assert!(server_users("Server a").is_err());
     }

@@ -8,7 +8,7 @@
 //! | `zookeeper.reconfig` | false | whether clients may change the ensemble's members |
 //! | `zookeeper.skip.acl` | false | whether to ignore ACLs |
 //! | `zookeeper.enforce.quota` | false | whether to refuse changes that exceed a hard quota |
-//! | `zookeeper.jaas.file` | | JAAS file with the users for SASL's DIGEST-MD5 |
+//! | `zookeeper.jaas.file` | | JAAS file with the users of DIGEST-MD5, or a Kerberos keytab |
 //! | `zookeeper.require.sasl` | false | whether clients must authenticate with SASL; see below |
 //! | `zookeeper.super.user` | | SASL users that are superusers |
 //! | `zookeeper.acl.schemes` | see below | allowed schemes in ACLs, besides `world` |
@@ -37,6 +37,7 @@ use ottla_common::text::read_text;
 use ottla_common::tls::{AcceptorOptions, ClientAuth, ReloadChecks, Store};
 
 use super::jaas;
+use super::kerberos::KerberosOptions;
 use super::mistakes::Mistakes;
 use crate::limits::{NODE_DATA_SIZE_CEILING, ZOOKEEPER_MESSAGE_SIZE_MAX, ZOOKEEPER_MESSAGE_SIZES};
 
@@ -74,6 +75,7 @@ pub struct ZooKeeperOptions {
     pub enforce_quota: bool,
     /// The users in `zookeeper.jaas.file`; `None` without such a file.
     pub sasl_users: Option<BTreeMap<String, Secret>>,
+    pub kerberos: Option<KerberosOptions>,
     pub requires_sasl: bool,
     pub super_users: BTreeSet<String>,
     pub x509_super_user: Option<String>,
@@ -90,6 +92,7 @@ impl Default for ZooKeeperOptions {
             skip_acl: false,
             enforce_quota: false,
             sasl_users: None,
+            kerberos: None,
             requires_sasl: false,
             super_users: BTreeSet::new(),
             x509_super_user: None,
@@ -108,12 +111,14 @@ impl ZooKeeperOptions {
             ZOOKEEPER_MESSAGE_SIZE_MAX,
             ZOOKEEPER_MESSAGE_SIZES,
         );
-        let sasl_users = settings.read("zookeeper.jaas.file", None, |path| {
+        let section = settings.read("zookeeper.jaas.file", (None, None), |path| {
             let text = read_text(path);
             let text = text.map_err(|error| format!("expected a readable file ({error})"))?;
-            jaas::server_users(&text)
+            Ok((jaas::server_users(&text)?, jaas::server_key(&text)?))
         });
-        let sasl_users = mistakes.or_default(sasl_users);
+        let is_read = section.is_ok();
+        let (sasl_users, key) = mistakes.or_default(section);
+        let kerberos = is_read.then(|| mistakes.or_default(KerberosOptions::read(settings, key)));
         let mut schemes = vec!["digest", "ip"];
         schemes.extend(sasl_users.as_ref().map(|_| "sasl"));
         schemes.extend(settings.get("tls.listen").map(|_| "x509"));
@@ -127,6 +132,7 @@ impl ZooKeeperOptions {
             requires_sasl: is_set("zookeeper.require.sasl"),
             message_size_max: mistakes.or(message_size_max, ZOOKEEPER_MESSAGE_SIZE_MAX),
             sasl_users,
+            kerberos: kerberos.flatten(),
             super_users: settings.list("zookeeper.super.user", "").into_iter().collect(),
             x509_super_user: settings
                 .get("zookeeper.x509.super.user")

@@ -1,27 +1,30 @@
-//! Connections of Kafka clients that have the ensemble in their `bootstrap.servers`. They receive
-//! the brokers and the partition leaders, and continue with the brokers.
+//! Connections of Kafka clients that have the ensemble in their `bootstrap.servers`.
 //!
-//! The answers come straight from the tree as this member has applied it. Kafka clients do not
-//! authenticate here, so they see only nodes that everyone may read. Only the APIs in [`APIS`] are
-//! served; any other request resets the connection, so that the client repeats it with a broker.
-//! ApiVersions lists what the brokers serve (`broker_apis`).
+//! The member hands such a connection over to a broker (`gateway`), and from then on only carries
+//! its bytes (`relay`). Login, ACLs and all APIs are the broker's. The client gets a listener with
+//! its own security protocol: the port shows whether it uses TLS, and its first request after
+//! ApiVersions whether it uses SASL.
 //!
-//! For each broker, a client gets one endpoint. If `kafka.listener.name` is set, it is that
-//! listener, and brokers without it are left out. Otherwise it is the listener named `PLAINTEXT`,
-//! or else the broker's first.
-//!
-//! Shortly after a client has received the brokers, its connection is closed. Otherwise librdkafka
-//! would keep sending requests to the only address it is connected to, and topics that brokers
-//! create on demand would never be created.
+//! No broker may take the client: none is alive, all are of a release without handovers, or this
+//! member cannot reach the addresses that they advertise. A client that the member serves without a
+//! login then gets answers from the nodes that everyone may read (`answers`), for the APIs in
+//! [`APIS`]. Any other request resets the connection, so that the client repeats it elsewhere.
+//! Shortly after the client has received the brokers, its connection is closed. Otherwise
+//! librdkafka would keep sending requests to the only address it is connected to.
 
 mod answers;
 mod broker_apis;
 mod directory;
+mod gateway;
+mod relay;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
+use ottla_common::cluster_tree::InterBrokerSecret;
+use ottla_common::handover::Introduction;
+use ottla_common::protected_mode::is_local;
 use ottla_common::shutdown::Shutdown;
 use ottla_protocol::ApiKey;
 use ottla_protocol::frame::{EncodedFrame, FrameCodec, FrameError};
@@ -34,18 +37,23 @@ use ottla_protocol::request::{ApiRequest, RequestHeader, decode_header};
 use ottla_protocol::response::encode_response;
 use ottla_protocol::wire::{Reader, WireError};
 use parking_lot::Mutex;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{Instant, timeout_at};
 use tokio_util::codec::Decoder;
 
 use self::answers::ClusterView;
 use self::directory::Directory;
-use super::Arrival;
-use crate::limits::{KAFKA_IDLE_MS, KAFKA_LINGER_MS, KAFKA_REQUEST_SIZE_MAX, KAFKA_STALL_MS};
+pub(crate) use self::gateway::Gateway;
+use self::gateway::{NoUpstream, Route, Routes, Upstream};
+use super::{Arrival, Stream};
+use crate::limits::{
+    HANDOVER_OPTIONAL_CONNECT_MS, HANDOVER_TIMEOUT_MS, KAFKA_IDLE_MS, KAFKA_LINGER_MS,
+    KAFKA_REQUEST_SIZE_MAX, KAFKA_STALL_MS,
+};
 use crate::requests::Service;
 
-/// The supported APIs with their versions. InitProducerId only gets a retriable error: a producer
-/// may send it here before it knows any broker.
+/// The APIs that the member can answer itself, with their versions. InitProducerId only gets a
+/// retriable error: a producer may send it here before it knows any broker.
 pub(crate) const APIS: [(ApiKey, (i16, i16)); 5] = [
     (ApiKey::Metadata, (0, 13)),
     (ApiKey::FindCoordinator, (0, 6)),
@@ -58,7 +66,8 @@ pub(crate) const APIS: [(ApiKey, (i16, i16)); 5] = [
 #[derive(Debug)]
 pub(crate) struct FrontEnd {
     service: Arc<Service>,
-    listener: Option<String>,
+    /// `kafka.listener.name`.
+    listeners: Vec<String>,
     /// The last decoded state of the cluster. The next request reuses what has not changed.
     directory: Mutex<Arc<Directory>>,
 }
@@ -73,6 +82,12 @@ enum Close {
     NotOffered(ApiKey, i16),
     #[error("{0}")]
     TimedOut(&'static str),
+    #[error("no broker takes it")]
+    NoBroker,
+    #[error("a broker has refused it")]
+    Refused,
+    #[error("{0}")]
+    Relay(std::io::Error),
 }
 
 /// Whether a connection begins with a Kafka request: an allowed length, and an existing API and
@@ -92,48 +107,72 @@ pub(crate) fn is_kafka(read: &[u8]) -> Option<bool> {
 }
 
 impl FrontEnd {
-    /// `listener` is `kafka.listener.name`, see the module.
-    pub(crate) fn new(service: Arc<Service>, listener: Option<String>) -> Self {
-        Self { service, listener, directory: Mutex::default() }
+    /// `listeners` is `kafka.listener.name`.
+    pub(crate) fn new(service: Arc<Service>, listeners: Option<String>) -> Self {
+        let names = listeners.iter().flat_map(|text| text.split(',')).map(str::trim);
+        let listeners = names.filter(|name| !name.is_empty()).map(str::to_owned).collect();
+        Self { service, listeners, directory: Mutex::default() }
     }
 
-    pub(super) async fn serve(&self, arrival: Arrival, shutdown: Shutdown) {
-        // `_connection` is a guard: it keeps the connection listed until this function returns.
-        let Arrival { mut stream, peer, read, connection: _connection, .. } = arrival;
+    pub(super) async fn serve(&self, mut arrival: Arrival, gateway: &Gateway, shutdown: Shutdown) {
+        let peer = arrival.peer;
+        let serving = async {
+            let Some(upstream) = Box::pin(self.serve_requests(&mut arrival, gateway)).await? else {
+                return Ok(());
+            };
+            tracing::debug!(%peer, broker = %upstream.route.broker_id, "Kafka client handed over");
+            let (read, live) = (std::mem::take(&mut arrival.read), self.service.live());
+            let relayed = relay::relay(&mut arrival.stream, read, upstream, gateway, live).await;
+            relayed.map_err(Close::Relay)
+        };
         let served = tokio::select! {
-            served = self.serve_requests(&mut stream, read) => served,
-            () = shutdown.stopped() => return,
+            served = serving => served,
+            () = shutdown.stopped() => Err(Close::NoBroker),
         };
         match served {
             Ok(()) => tracing::debug!(%peer, "Kafka client left"),
-            Err(Close::Frame(FrameError::Io(error))) => {
-                tracing::debug!(%peer, %error, "connection of a Kafka client broke");
+            Err(error @ (Close::Frame(FrameError::Io(_)) | Close::Refused)) => {
+                tracing::debug!(%peer, %error, "connection of a Kafka client ended");
             }
-            Err(error @ Close::NotOffered(..)) => {
-                // franz-go sends some requests to its bootstrap servers in turn with the brokers.
-                // It repeats them after a reset, but takes an orderly close for a missing login.
-                let _ = stream.socket().set_zero_linger();
+            Err(error @ (Close::NotOffered(..) | Close::NoBroker | Close::Relay(_))) => {
+                // franz-go repeats a request after a reset, but takes an orderly close for a
+                // missing login.
+                let _ = arrival.stream.socket().set_zero_linger();
                 tracing::debug!(%peer, %error, "connection of a Kafka client reset");
             }
             Err(error) => tracing::info!(%peer, %error, "connection of a Kafka client closed"),
         }
     }
 
-    /// Answers requests one by one.
-    async fn serve_requests<S: AsyncRead + AsyncWrite + Unpin>(
+    /// Answers requests one by one, until a broker takes the connection or it ends.
+    async fn serve_requests(
         &self,
-        mut stream: S,
-        mut read: BytesMut,
-    ) -> Result<(), Close> {
+        arrival: &mut Arrival,
+        gateway: &Gateway,
+    ) -> Result<Option<Upstream>, Close> {
         let mut frames = FrameCodec::new(KAFKA_REQUEST_SIZE_MAX);
         let stall = Duration::from_millis(KAFKA_STALL_MS);
-        // When to close the connection; set once the client has received the brokers.
-        let mut leaves_at = None;
+        // When to close the connection: after the client has received the brokers, or when it has
+        // had time enough to begin its login.
+        let mut leaves_at = arrival.must_log_in.then(|| Instant::now() + stall);
+        let mut has_tried = false;
         loop {
-            while let Some(frame) = frames.decode(&mut read)? {
+            while let Some(api) = next_api(&arrival.read) {
+                let routes = if has_tried { Some(Vec::new()) } else { self.routes(arrival, api) };
+                let is_greeting = routes.is_none();
+                if let Some(routes) = routes.filter(|routes| !routes.is_empty()) {
+                    match self.hand_over(arrival, routes, gateway).await {
+                        Ok(upstream) => return Ok(Some(upstream)),
+                        Err(NoUpstream::Refused) => return Err(Close::Refused),
+                        Err(NoUpstream::Unavailable) => has_tried = true,
+                    }
+                }
+                if arrival.must_log_in && !is_greeting {
+                    return Err(Close::NoBroker);
+                }
+                let Some(frame) = frames.decode(&mut arrival.read)? else { break };
                 let (answer, tells_brokers) = self.answer(frame)?;
-                let sending = send(&mut stream, &answer);
-                let sent = tokio::time::timeout(stall, sending).await;
+                let sent = tokio::time::timeout(stall, send(&mut arrival.stream, &answer)).await;
                 sent.map_err(|_| Close::TimedOut("the client does not read its replies"))??;
                 if tells_brokers {
                     let until = Instant::now() + Duration::from_millis(KAFKA_LINGER_MS);
@@ -141,18 +180,74 @@ impl FrontEnd {
                 }
             }
             // A request that has begun to arrive must be complete soon.
-            let timeout_ms = if read.is_empty() { KAFKA_IDLE_MS } else { KAFKA_STALL_MS };
+            let timeout_ms = if arrival.read.is_empty() { KAFKA_IDLE_MS } else { KAFKA_STALL_MS };
             let idle_at = Instant::now() + Duration::from_millis(timeout_ms);
             let deadline = leaves_at.unwrap_or(idle_at);
-            let size = match timeout_at(deadline, stream.read_buf(&mut read)).await {
+            let size = match timeout_at(deadline, arrival.stream.read_buf(&mut arrival.read)).await
+            {
                 Ok(size) => size.map_err(FrameError::from)?,
-                Err(_) if leaves_at.is_some() => return Ok(()),
+                Err(_) if leaves_at.is_some() => return Ok(None),
                 Err(_) => return Err(Close::TimedOut("the client says nothing")),
             };
             if size == 0 {
-                return Ok(());
+                return Ok(None);
             }
         }
+    }
+
+    /// The listeners that suit a client whose next request is of `api`. `None` if that depends on
+    /// whether SaslHandshake follows this ApiVersions request.
+    fn routes(&self, arrival: &Arrival, api: i16) -> Option<Vec<Route>> {
+        let has_tls = matches!(arrival.stream, Stream::Tls(_));
+        let machine = self.service.live().machine();
+        let Routes { with_sasl, mut without_sasl } =
+            Routes::of(machine.tree(), &self.listeners, has_tls);
+        if self.needs_login(arrival) && arrival.stream.peer_certificates().is_empty() {
+            without_sasl.clear();
+        }
+        if with_sasl.is_empty() {
+            return Some(without_sasl);
+        }
+        if without_sasl.is_empty() || api == ApiKey::SaslHandshake.code() {
+            return Some(with_sasl);
+        }
+        (api != ApiKey::ApiVersions.code()).then_some(without_sasl)
+    }
+
+    fn needs_login(&self, arrival: &Arrival) -> bool {
+        arrival.must_log_in || self.service.requires_login()
+    }
+
+    async fn hand_over(
+        &self,
+        arrival: &Arrival,
+        routes: Vec<Route>,
+        gateway: &Gateway,
+    ) -> Result<Upstream, NoUpstream> {
+        let (address, own) = (arrival.peer, arrival.stream.socket().local_addr());
+        let client = Introduction {
+            address,
+            is_local: own.is_ok_and(|own| is_local(address.ip(), own.ip())),
+            needs_login: self.needs_login(arrival),
+            certificates: arrival.stream.peer_certificates(),
+        };
+        let secret = self.secret().ok_or(NoUpstream::Unavailable)?;
+        let connect_timeout_ms =
+            if arrival.must_log_in { HANDOVER_TIMEOUT_MS } else { HANDOVER_OPTIONAL_CONNECT_MS };
+        let upstream = gateway.hand_over(&client, routes, &secret, connect_timeout_ms).await;
+        let metrics = &self.service.options().metrics;
+        match upstream {
+            Ok(_) => metrics.handovers.add_one(),
+            Err(NoUpstream::Unavailable) => metrics.failed_handovers.add_one(),
+            Err(NoUpstream::Refused) => {}
+        }
+        upstream
+    }
+
+    fn secret(&self) -> Option<InterBrokerSecret> {
+        let machine = self.service.live().machine();
+        let node = machine.tree().node(InterBrokerSecret::PATH)?;
+        InterBrokerSecret::decode(node.data()).ok()
     }
 
     /// The response to a request, and whether it contains brokers.
@@ -171,8 +266,7 @@ impl FrontEnd {
             return Err(Close::NotOffered(key, version));
         }
         let directory = self.directory();
-        let view =
-            ClusterView { directory: &directory, listener: self.listener.as_deref(), version };
+        let view = ClusterView { directory: &directory, listeners: &self.listeners, version };
         let answer = match key {
             ApiKey::Metadata => {
                 reply(&header, body, |request: &MetadataRequest| view.metadata(request))
@@ -204,6 +298,11 @@ impl FrontEnd {
         *self.directory.lock() = Arc::clone(&directory);
         directory
     }
+}
+
+/// The API of the request that `read` begins with, once that much has arrived.
+fn next_api(read: &[u8]) -> Option<i16> {
+    read.first_chunk().map(|&[_, _, _, _, high, low]| i16::from_be_bytes([high, low]))
 }
 
 fn reply<R: ApiRequest>(

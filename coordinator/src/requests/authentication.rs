@@ -118,6 +118,9 @@ impl SessionQueue {
     /// Handles a client's SASL token: an empty one asks for the challenge, the next one responds to
     /// it.
     pub(super) fn authenticate_by_sasl(&mut self, xid: u64, token: &[u8]) {
+        if let Some(handshake) = self.kerberos.take() {
+            return self.continue_kerberos(xid, handshake, token);
+        }
         let is_proved = self.identities.iter().any(|identity| identity.scheme == "sasl");
         match self.sasl.take() {
             // An authenticated client cannot become another user. Some clients send an empty token
@@ -156,7 +159,7 @@ impl SessionQueue {
     }
 
     /// Adds a proved identity. Returns false if there are too many.
-    fn add_identity(&mut self, identity: Identity) -> bool {
+    pub(super) fn add_identity(&mut self, identity: Identity) -> bool {
         if self.identities.contains(&identity) {
             return true;
         }
@@ -176,7 +179,7 @@ impl SessionQueue {
     }
 
     /// Reports that authentication failed, and closes the connection.
-    fn refuse(&self, xid: u64) {
+    pub(super) fn refuse(&self, xid: u64) {
         self.reply(xid, Err(CoordinationError::AuthFailed));
         self.outbox.close(Closed::Because(CoordinationError::AuthFailed));
     }

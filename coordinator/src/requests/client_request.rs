@@ -53,7 +53,7 @@ pub enum ClientRequest {
     WhoAmI,
     /// Changes the ensemble's members. The reply lists the new ones.
     Reconfigure(Box<Reconfiguration>),
-    /// The client's token in an exchange of SASL's DIGEST-MD5.
+    /// The client's token in an exchange of SASL.
     Sasl(Vec<u8>),
 }
 

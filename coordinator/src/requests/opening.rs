@@ -128,6 +128,7 @@ impl Service {
             writes: WriteChain::new(),
             must_authenticate: opening.must_authenticate,
             sasl: None,
+            kerberos: None,
         })
     }
 

@@ -5,8 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
+use std::sync::Arc;
 
 use md5::{Digest, Md5};
+use ottla_common::kerberos::KerberosAcceptor;
 use ottla_common::mac::secrets_equal;
 
 /// The realm of all users. ZooKeeper's clients also take it for the server's name.
@@ -27,6 +29,8 @@ pub struct SaslOptions {
     pub is_required: bool,
     /// The users that are superusers.
     pub super_users: BTreeSet<String>,
+    /// Verifies tickets, if Kerberos is configured.
+    pub kerberos: Option<Arc<KerberosAcceptor>>,
 }
 
 impl fmt::Debug for SaslOptions {
@@ -35,6 +39,7 @@ impl fmt::Debug for SaslOptions {
             .field("users", &self.users.keys())
             .field("is_required", &self.is_required)
             .field("super_users", &self.super_users)
+            .field("kerberos", &self.kerberos)
             .finish()
     }
 }

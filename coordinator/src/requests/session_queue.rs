@@ -8,9 +8,11 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use ottla_common::coordination::protocol::{CoordinationError, Request};
+use ottla_common::kerberos::ServerHandshake;
 use ottla_common::types::{SessionId, Zxid};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
+use super::kerberos::Verification;
 use super::sasl::Exchange;
 use super::tasks::RunningTask;
 use super::{ClientRequest, Service};
@@ -62,6 +64,8 @@ pub struct SessionQueue {
     pub(super) must_authenticate: bool,
     /// The SASL exchange, between its challenge and the response.
     pub(super) sasl: Option<Exchange>,
+    /// A login with Kerberos, between its ticket and its last token.
+    pub(super) kerberos: Option<Box<ServerHandshake>>,
 }
 
 /// The unanswered requests of a connection, and its subscriptions.
@@ -93,6 +97,8 @@ enum Task {
     /// A future: this member catching up for a linearizable read or a sync, the confirmation of a
     /// ping, or a change of members. `read` then builds the reply in all these cases.
     Barrier(ClientRequest, Barrier),
+    /// The verdict on a Kerberos ticket.
+    Ticket(Verification),
     /// The outcome of a write in flight.
     Write { is_close: bool, proposal: Proposal },
 }
@@ -217,6 +223,16 @@ impl SessionQueue {
                 }
                 None
             }
+            Task::Ticket(verification) => {
+                // Room first, as for a barrier.
+                if !self.outbox.room().await {
+                    return Some(false);
+                }
+                let verdict = verification.await;
+                let xid = self.pop()?.xid;
+                self.answer_ticket(xid, verdict);
+                None
+            }
             Task::Wait(_) => (!self.outbox.room().await).then_some(false),
         };
         if ended.is_none() {
@@ -238,7 +254,15 @@ impl SessionQueue {
     /// Processes the requests at the front as far as possible without waiting.
     fn settle(&mut self) {
         let is_read_only = self.is_read_only();
-        while let Some(step) = self.queue.steps.front_mut() {
+        while let Some(step) = self.queue.steps.front() {
+            if let Task::Wait(ClientRequest::Sasl(token)) = &step.task
+                && let Some(verification) = self.verification(token)
+            {
+                if let Some(step) = self.queue.steps.front_mut() {
+                    step.task = Task::Ticket(verification);
+                }
+                return;
+            }
             match &step.task {
                 Task::Wait(request) if request.is_write() && !is_read_only => {
                     return self.propose_first();
@@ -265,7 +289,7 @@ impl SessionQueue {
                         service.reconfigure(&wanted, &identities).await
                     });
                 }
-                Task::Barrier(..) | Task::Write { .. } => return,
+                Task::Barrier(..) | Task::Ticket(_) | Task::Write { .. } => return,
                 Task::Wait(_) => {
                     if let Some(Step { xid, task: Task::Wait(request), .. }) = self.pop() {
                         self.answer(xid, request);

@@ -3,7 +3,7 @@
 //! listed without their prefix `zookeeper.`.
 
 /// The settings that are used.
-pub(crate) const USED: [&str; 63] = [
+pub(crate) const USED: [&str; 67] = [
     "4lw.commands.whitelist",
     "DigestAuthenticationProvider.digestAlg",
     "DigestAuthenticationProvider.superDigest",
@@ -18,7 +18,10 @@ pub(crate) const USED: [&str; 63] = [
     "enforce.auth.schemes",
     "enforceQuota",
     "java.security.auth.login.config",
+    "java.security.krb5.conf",
     "jute.maxbuffer",
+    "kerberos.removeHostFromPrincipal",
+    "kerberos.removeRealmFromPrincipal",
     "maxClientCnxns",
     "maxCnxns",
     "maxSessionTimeout",
@@ -32,6 +35,7 @@ pub(crate) const USED: [&str; 63] = [
     "reconfigEnabled",
     "secureClientPort",
     "secureClientPortAddress",
+    "security.auth_to_local",
     "sessionRequireClientSASLAuth",
     "skipACL",
     "ssl.authProvider",
@@ -221,7 +225,7 @@ const WITHOUT_EFFECT: [Group; 15] = [
         ],
     },
     Group {
-        reason: "clients authenticate by digest, SASL DIGEST-MD5 or certificate, not by Kerberos",
+        reason: "clients log in by digest, certificate, or as the JAAS section Server says",
         names: &[
             "DigestAuthenticationProvider.enabled",
             "EnsembleAuthenticationProvider.*",

@@ -7,11 +7,14 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use ottla_common::config::{ConfigError, Setting, Settings, Source};
+use ottla_common::kerberos::check_java_config_file;
 
 use super::keys::{self, Meaning};
 use super::{ZooCfg, ZooKeeperFolders};
 use crate::config::Config;
+use crate::config::kerberos;
 use crate::config::mistakes::Mistakes;
+use crate::config::zookeeper::ZooKeeperOptions;
 
 /// Settings that correspond to one of our options, with the same values.
 const SAME: [(&str, &str); 8] = [
@@ -73,6 +76,7 @@ impl Translation {
                 self.ours.set(key.to_owned(), value, source, place);
             }
         }
+        self.kerberos();
         if !self.mistakes.is_empty() {
             // Report the errors in our options as well.
             if let Err(error) = Config::from_settings(&self.ours) {
@@ -171,6 +175,33 @@ impl Translation {
             schemes.push("sasl");
         }
         self.set("authProvider.1", "zookeeper.acl.schemes", schemes.join(","));
+    }
+
+    /// Translates the settings for Kerberos, if the JAAS file asks for it.
+    fn kerberos(&mut self) {
+        let options = ZooKeeperOptions::from_settings(&self.ours);
+        let is_on = options.is_ok_and(|options| options.kerberos.is_some());
+        for (key, ours) in [
+            ("security.auth_to_local", kerberos::RULES),
+            ("kerberos.removeHostFromPrincipal", kerberos::REMOVE_HOST),
+            ("kerberos.removeRealmFromPrincipal", kerberos::REMOVE_REALM),
+        ] {
+            if self.given.get(key).is_none() || self.ours.get(ours).is_some() {
+                continue;
+            }
+            match (is_on, ours) {
+                (true, kerberos::RULES) => self.take(key, ours, str::to_owned),
+                // For ZooKeeper, TRUE is false.
+                (true, _) => self.take(key, ours, |text| (text == "true").to_string()),
+                (false, _) => self.warnings.push(format!(
+                    "{key} has no effect: the JAAS section Server has no Krb5LoginModule"
+                )),
+            }
+        }
+        if is_on {
+            let checked = self.given.read("java.security.krb5.conf", (), check_java_config_file);
+            self.mistakes.or_default(checked);
+        }
     }
 
     /// Whether clients must authenticate, according to the newer of ZooKeeper's two settings for

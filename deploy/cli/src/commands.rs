@@ -5,9 +5,11 @@ pub(crate) mod acls;
 mod adopt;
 mod apply;
 pub(crate) mod broker;
+mod bucket;
 pub(crate) mod cluster;
 pub(crate) mod completions;
 pub(crate) mod configs;
+mod connectors;
 pub(crate) mod console;
 pub(crate) mod coordinator;
 pub(crate) mod dev;
@@ -16,10 +18,12 @@ mod export;
 pub(crate) mod groups;
 mod help;
 pub(crate) mod kafka_links;
+mod login;
 pub(crate) mod man;
 mod mirror;
 mod profiles;
 pub(crate) mod quotas;
+mod roles;
 mod schemas;
 pub(crate) mod secure;
 pub(crate) mod tokens;
@@ -73,15 +77,17 @@ pub(crate) enum Command {
     Topics(topics::TopicsCommand),
     /// List, register, check, compare, delete and import schemas.
     Schemas(schemas::SchemasArguments),
+    /// Show, create, pause, resume, restart and delete the connectors of Kafka Connect.
+    Connectors(connectors::ConnectorsArguments),
     /// Show and change configs of topics, brokers, loggers, groups and client metrics.
     #[command(subcommand)]
     Configs(configs::ConfigsCommand),
     /// Show and change client quotas.
     #[command(subcommand)]
     Quotas(quotas::QuotasCommand),
-    /// Create and change topics, configs, ACLs and quotas as a file describes them.
+    /// Create and change topics, configs, roles, ACLs and quotas as a file describes them.
     Apply(apply::ApplyArguments),
-    /// Print the topics, configs, ACLs and quotas as a file for "ottla apply".
+    /// Print the topics, configs, roles, ACLs and quotas as a file for "ottla apply".
     Export,
     /// Create the certificates and config files of a secure cluster.
     #[command(subcommand)]
@@ -92,6 +98,9 @@ pub(crate) enum Command {
     /// List, add and remove ACLs, and explain decisions.
     #[command(subcommand)]
     Acls(acls::AclsCommand),
+    /// List, create and delete roles, and change their members.
+    #[command(subcommand)]
+    Roles(roles::RolesCommand),
     /// Create, list, renew and expire delegation tokens.
     #[command(subcommand)]
     Tokens(tokens::TokensCommand),
@@ -111,6 +120,9 @@ pub(crate) enum Command {
     /// Copy a running Kafka or Ottla cluster, and move applications over or fail over.
     #[command(subcommand)]
     Mirror(Box<mirror::MirrorCommand>),
+    /// Show and verify tiered storage and the backup; restore a cluster or a topic.
+    #[command(subcommand)]
+    Bucket(bucket::BucketCommand),
     /// Watch throughput, lag, partitions in trouble, and the busiest topics and clients.
     Top(top::ClusterTopArguments),
     /// Measure throughput and latency.
@@ -122,6 +134,10 @@ pub(crate) enum Command {
     /// Keep the addresses and logins of several clusters, and switch between them.
     #[command(subcommand)]
     Profiles(profiles::ProfilesCommand),
+    /// Log in to the profile's cluster with your company's single sign-on.
+    Login,
+    /// Delete and revoke the tokens of "ottla login".
+    Logout,
     /// Print shell completions, which also complete topics, groups and profiles.
     Completions(completions::CompletionsArguments),
     /// Write the manual pages.
@@ -169,6 +185,7 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
         Command::Search(arguments) => records::run_search(&context()?, &arguments),
         Command::Sql(arguments) => records::run_sql(&context()?, &arguments),
         Command::Schemas(arguments) => block_on(schemas::run(&context()?, arguments)),
+        Command::Connectors(arguments) => block_on(connectors::run(&context()?, arguments)),
         Command::Topics(command) => block_on(topics::run(&context()?, command)),
         Command::Configs(command) => block_on(configs::run(&context()?, command)),
         Command::Quotas(command) => block_on(quotas::run(&context()?, command)),
@@ -184,6 +201,7 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
         }
         Command::Users(command) => block_on(users::run(&context()?, command)),
         Command::Acls(command) => block_on(acls::run(&context()?, command)),
+        Command::Roles(command) => block_on(roles::run(&context()?, command)),
         Command::Tokens(command) => block_on(tokens::run(&context()?, command)),
         Command::Groups(command) => block_on(groups::run(&context()?, command)),
         Command::Lag(arguments) => block_on(groups::lag(&context()?, &arguments)),
@@ -191,6 +209,7 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
         Command::Transactions(command) => block_on(transactions::run(&context()?, command)),
         Command::Cluster(command) => block_on(cluster::run(&context()?, command)),
         Command::Mirror(command) => block_on(mirror::run(&context()?, *command)),
+        Command::Bucket(command) => block_on(bucket::run(&global, command)),
         Command::Top(arguments) => block_on(top::run(&context()?, &arguments)),
         Command::Bench(command) => records::run_bench(&context()?, command),
         Command::Log(command) => records::run_log(global.local_output(), &command),
@@ -198,6 +217,8 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
         Command::Man(arguments) => man::run(global.local_output(), definition(), &arguments),
         Command::KafkaLinks(arguments) => kafka_links::run(global.local_output(), &arguments),
         Command::Profiles(command) => profiles::run(&global, command),
+        Command::Login => block_on(login::log_in(&context()?)),
+        Command::Logout => block_on(login::log_out(&context()?)),
         Command::Help(arguments) => help::run(global.local_output(), definition(), &arguments),
         Command::Version => help::version(global.local_output()),
     }

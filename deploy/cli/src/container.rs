@@ -1,33 +1,65 @@
 //! The entry point of the container image: this program under the name [`PROGRAM`]. Without
 //! arguments it stands in for an image of Kafka or of ZooKeeper, as its variables suggest.
 
+mod broker_id;
+pub(crate) mod cub;
+mod init_scripts;
 mod kafka;
 mod zookeeper;
 
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
+use std::time::Duration;
 
 use anyhow::Context;
 use clap::CommandFactory;
 use ottla_common::config::{ConfigError, Settings};
 use ottla_metadata::config::broker::{Environment, environment};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 
 use crate::commands::Arguments;
 
 pub(crate) const PROGRAM: &str = "ottla-entrypoint";
 
+/// The argument with which the image's `zkServer.sh status` calls the entry point.
+const MEMBER_STATUS: &str = "member-status";
+
+/// The limits of an [`exchange`].
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+const RESPONSE_SIZE_MAX: u64 = 64 * 1024;
+
 /// `line` begins with the program's name.
 pub(crate) fn run(line: &[OsString]) -> anyhow::Result<()> {
-    if let [_, first, rest @ ..] = line {
-        return exec(first, rest);
-    }
     let environment = environment();
+    match line {
+        [_, only] if only == MEMBER_STATUS => return zookeeper::status(&environment),
+        [_, first, rest @ ..] => return exec(first, rest),
+        _ => {}
+    }
     if zookeeper::is_meant(&environment) {
         return zookeeper::run(&environment);
     }
-    let kafka::Servers { broker, coordinator } = kafka::servers(&environment)?;
-    ottla_cli_servers::container::run(broker, coordinator)
+    init_scripts::run()?;
+    let mut servers = kafka::servers(&environment, kafka::DEFAULT_ID)?;
+    if let Some(reserved_max) = servers.generates_id_above {
+        let Some(id) = broker_id::find(&servers.broker, reserved_max)? else { return Ok(()) };
+        servers = kafka::servers(&environment, &id)?;
+    }
+    ottla_cli_servers::container::run(servers.broker, servers.coordinator)
+}
+
+/// Sends a text to a server that answers and then closes the connection.
+async fn exchange(address: &str, request: &str) -> anyhow::Result<String> {
+    let exchanged = tokio::time::timeout(RESPONSE_TIMEOUT, async {
+        let (mut stream, mut response) = (TcpStream::connect(address).await?, Vec::new());
+        stream.write_all(request.as_bytes()).await?;
+        stream.take(RESPONSE_SIZE_MAX).read_to_end(&mut response).await?;
+        std::io::Result::Ok(String::from_utf8_lossy(&response).into_owned())
+    });
+    let response = exchanged.await.with_context(|| format!("{address} does not answer"))?;
+    response.with_context(|| format!("cannot reach {address}"))
 }
 
 /// Replaces this process by a command of `ottla`, or else by the program `first`.

@@ -27,6 +27,7 @@ mod storage;
 mod streams_groups;
 mod topics;
 mod transactions;
+mod zookeeper_shell;
 
 use std::ffi::OsString;
 use std::fmt::Display;
@@ -119,6 +120,9 @@ async fn run_client(tool: &'static str, arguments: Vec<OsString>) -> anyhow::Res
         "kafka-topics" => with(arguments, async |flags| topics::run(&flags).await).await,
         "kafka-transactions" => {
             with(arguments, async |flags| transactions::run(&flags).await).await
+        }
+        "zookeeper-shell" => {
+            with(arguments, async |flags| zookeeper_shell::run(&flags).await).await
         }
         other => Err(anyhow::anyhow!("{other} is not offered")),
     }
@@ -247,6 +251,7 @@ mod tests {
             streams_groups::StreamsGroups::command(),
             topics::Topics::command(),
             transactions::Transactions::command(),
+            zookeeper_shell::Shell::command(),
         ] {
             command.debug_assert();
         }

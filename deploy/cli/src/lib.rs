@@ -33,6 +33,9 @@ pub fn run() -> ExitCode {
     if program.ends_with(container::PROGRAM) {
         return output::exit_code("ottla", container::run(&arguments));
     }
+    if program.ends_with(container::cub::PROGRAM) {
+        return output::exit_code(container::cub::PROGRAM, container::cub::run(&arguments));
+    }
     if let Some(tool) = kafka_tools::tool_name(program) {
         return kafka_tools::run(tool, arguments);
     }

@@ -1,5 +1,5 @@
-//! The file of `ottla apply` and `ottla export`: the topics, configs, ACLs and quotas that a
-//! cluster should have.
+//! The file of `ottla apply` and `ottla export`: the topics, configs, roles, ACLs and quotas that
+//! a cluster should have.
 
 pub(crate) mod changes;
 pub(crate) mod cluster;
@@ -10,8 +10,10 @@ mod yaml;
 use std::collections::BTreeMap;
 
 use ottla_client::admin::{ClientQuotaEntity, ConfigResource};
-use ottla_common::acl::AclBinding;
+use ottla_common::acl::{AclBinding, Role};
 use ottla_common::principal::Principal;
+use ottla_common::role_requests::RoleListing;
+use ottla_operations::acls::without_roles;
 
 use crate::acl_flags::check_operation;
 
@@ -24,6 +26,49 @@ pub(crate) struct Spec {
     pub acls: Option<BTreeMap<AclBinding, Line>>,
     /// `None` if the file has no such section.
     pub quotas: Option<BTreeMap<ClientQuotaEntity, ResourceSpec>>,
+    /// `None` if the file has no such section, or the cluster has no roles.
+    pub roles: Option<BTreeMap<String, Located<Role>>>,
+    /// What a cluster's brokers say about groups and roles.
+    pub listing: Option<RoleListing>,
+}
+
+impl Spec {
+    /// Reads `Role:x` in a file as a user, unless the file or the cluster has roles.
+    pub(crate) fn read_for(mut self, cluster: &Self) -> Self {
+        if self.roles.is_none() && cluster.roles.is_none() {
+            self.acls = self.acls.take().map(|acls| {
+                acls.into_iter().map(|(acl, line)| (without_roles(acl), line)).collect()
+            });
+        }
+        self
+    }
+
+    fn role(&self, name: &str) -> Option<&Role> {
+        Some(&self.roles.as_ref()?.get(name)?.value)
+    }
+
+    /// Why a stored ACL applies on no broker. A file cannot add such an ACL, so an export leaves it
+    /// out, and its absence from a file does not ask for a removal.
+    fn lack_of_effect(&self, acl: &AclBinding) -> Option<String> {
+        flaw(acl).or_else(|| match acl.entry.principal.split_once(':')? {
+            ("Role", name) if self.role(name).is_none() => Some("there is no such role".to_owned()),
+            ("Group", _) if self.listing.as_ref()?.has_groups => None,
+            ("Group", _) => Some("no broker reads groups".to_owned()),
+            _ => None,
+        })
+    }
+
+    /// Why a new ACL of `file` would not apply on every broker of this cluster.
+    fn obstacle(&self, acl: &AclBinding, file: &Self) -> Option<String> {
+        let principal = acl.entry.principal.as_str();
+        match principal.strip_prefix("Role:") {
+            Some(name) if self.role(name).or(file.role(name)).is_none() => {
+                Some(format!("neither the file nor the cluster has the role {name}"))
+            }
+            Some(_) => self.listing.as_ref()?.support.older_broker(),
+            None => self.listing.as_ref()?.obstacle(principal),
+        }
+    }
 }
 
 /// A line of the file, from 1. What was read from a cluster has line 0.

@@ -5,6 +5,7 @@
 //! the plan while the visitor types; only a POST with `apply` awaits the future.
 
 mod access;
+mod connectors;
 mod form;
 mod groups;
 mod produce;
@@ -49,6 +50,11 @@ fn plan<'a>(visit: &'a Visit, kind: &str, form: &'a mut Form) -> BoxFuture<'a, O
         "abort-transaction" => groups::abort_transaction(visit, form).boxed(),
         "register-schema" => schemas::register(visit, form).boxed(),
         "delete-subject" => schemas::delete(visit, form).boxed(),
+        "create-connector" => connectors::create(visit, form).boxed(),
+        "pause-connector" => connectors::pause(visit, form).boxed(),
+        "resume-connector" => connectors::resume(visit, form).boxed(),
+        "restart-connector" => connectors::restart(visit, form).boxed(),
+        "delete-connector" => connectors::delete(visit, form).boxed(),
         "set-user" => access::set_user(visit, form).boxed(),
         "delete-user" => access::delete_user(visit, form).boxed(),
         "add-acl" => access::add_acl(visit, form).boxed(),

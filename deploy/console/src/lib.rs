@@ -7,6 +7,7 @@
 //! This crate is compiled without optimization: a request must do little for each topic or group.
 
 mod changes;
+mod connect;
 mod failure;
 mod history;
 mod limits;
@@ -18,6 +19,7 @@ mod problems;
 mod records;
 mod router;
 mod sessions;
+mod sign_on;
 mod snapshot;
 mod text;
 mod ui;

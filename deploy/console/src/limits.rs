@@ -57,3 +57,17 @@ pub(crate) const SESSIONS_MAX: usize = 1_000;
 pub(crate) const SESSIONS_PER_USER_MAX: usize = 20;
 /// Logins at one time. Each hashes a password, and the brokers delay those that fail.
 pub(crate) const LOGINS_MAX: usize = 4;
+/// How long the brokers' word on a password counts. They end no connection when it changes, so
+/// only a new login shows that, which they audit.
+pub(crate) const PASSWORD_CHECK_MS: u64 = 10_000;
+/// How often a stream checks that its session still exists.
+pub(crate) const SESSION_CHECK: Duration = Duration::from_millis(500);
+
+/// The sessions of one person with single sign-on. Each has its own tokens, and so polls by itself.
+pub(crate) const SIGN_ONS_PER_USER_MAX: usize = 5;
+/// The time that a person has at the identity provider.
+pub(crate) const SIGN_ON_MS: u64 = 15 * 60_000;
+/// The finished logins that are remembered, to refuse a repeated one without asking the provider.
+pub(crate) const SPENT_SIGN_ONS_MAX: usize = 1_000;
+/// The page to return to after a login travels in a cookie, which holds 4 KiB.
+pub(crate) const RETURN_PATH_BYTES_MAX: usize = 2_048;

@@ -39,6 +39,10 @@ pub(crate) fn group(id: &str) -> String {
     format!("/groups/{}", segment(id))
 }
 
+pub(crate) fn connector(name: &str) -> String {
+    format!("/connectors/{}", segment(name))
+}
+
 pub(crate) fn broker(id: i32) -> String {
     format!("/brokers/{id}")
 }

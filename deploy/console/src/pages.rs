@@ -2,7 +2,9 @@
 
 mod access;
 mod brokers;
+mod bucket;
 mod configs;
+mod connectors;
 mod coordinators;
 mod goto;
 mod group;
@@ -10,6 +12,7 @@ mod groups;
 mod mirrors;
 mod overview;
 mod record;
+mod roles;
 mod schemas;
 mod topic;
 mod topics;
@@ -24,6 +27,7 @@ use crate::failure::{Failure, Outcome};
 use crate::links::name_in;
 use crate::ui::frame::Page;
 use crate::visit::Visit;
+pub(crate) use connectors::worker as connect_worker;
 pub(crate) use goto::results as goto_results;
 pub(crate) use record::{download, find as find_record};
 
@@ -47,9 +51,12 @@ pub(crate) fn render<'a>(visit: &'a Visit, path: &[&'a str]) -> BoxFuture<'a, Ou
         ["transactions"] => transactions::list(visit).boxed(),
         ["transactions", id] => transactions::one(visit, name_in(id)).boxed(),
         ["mirrors"] => ready(mirrors::page(visit)),
+        ["connectors"] => ready(connectors::list(visit)),
+        ["connectors", name] => connectors::one(visit, name_in(name)).boxed(),
         ["schemas"] => schemas::list(visit).boxed(),
         ["schemas", subject] => schemas::one(visit, name_in(subject)).boxed(),
         ["users"] => access::users(visit).boxed(),
+        ["roles"] => roles::page(visit).boxed(),
         ["acls"] => access::acls(visit).boxed(),
         ["quotas"] => access::quotas(visit).boxed(),
         ["coordinators"] => coordinators::members(visit).boxed(),

@@ -29,6 +29,10 @@ impl Prefix {
         }
     }
 
+    pub(crate) fn as_str(&self) -> &str {
+        &self.0
+    }
+
     /// Takes the prefix off a request whose proxy has left it on.
     pub(crate) fn strip(&self, request: &mut HttpRequest) {
         let Some(rest) = request.target.strip_prefix(self.0.as_str()) else { return };
@@ -54,14 +58,18 @@ impl Prefix {
         let header = |response: &HttpResponse, name: &str| {
             Some(response.headers.get(name)?.to_str().ok()?.to_owned())
         };
-        let location = header(&response, "location").map(|target| format!("{}{target}", self.0));
+        // Any other leads to the identity provider.
+        if let Some(target) = header(&response, "location").filter(|it| it.starts_with('/')) {
+            response.headers.remove("location");
+            response = response.with_header("location", &format!("{}{target}", self.0));
+        }
         let path = format!("; Path={};", self.0);
-        let cookie = header(&response, "set-cookie").map(|it| it.replace("; Path=/;", &path));
-        for (name, value) in [("location", location), ("set-cookie", cookie)] {
-            if let Some(value) = value {
-                response.headers.remove(name);
-                response = response.with_header(name, &value);
-            }
+        let cookies = response.headers.get_all("set-cookie").into_iter();
+        let cookies: Vec<String> =
+            cookies.filter_map(|it| Some(it.to_str().ok()?.replace("; Path=/;", &path))).collect();
+        response.headers.remove("set-cookie");
+        for cookie in cookies {
+            response = response.with_header("set-cookie", &cookie);
         }
         if !header(&response, "content-type").is_some_and(|kind| kind.starts_with("text/html")) {
             return response;

@@ -5,9 +5,13 @@
 
 use ottla_common::mirror::comparison::MirrorVerdict;
 use ottla_common::mirror::status::LinkStatus;
+use ottla_operations::connect::Connector;
 use ottla_operations::mirror::{LinkComparison, Phase, Progress};
 use ottla_operations::why::{Answer, Subject, Verdict};
 
+use crate::connect::ConnectView;
+use crate::failure::FailureKind;
+use crate::links;
 use crate::snapshot::{GroupRow, Snapshot, TopicRow};
 use crate::text::{count, count_of, duration};
 
@@ -18,6 +22,7 @@ const SUSPECT_AFTER_MS: i64 = 6_000;
 const CERTAIN_AFTER_MS: i64 = 60_000;
 /// With more topics in trouble the overview speaks of the cluster.
 const TOPICS_NAMED_MAX: usize = 3;
+const CONNECTORS_NAMED_MAX: usize = 3;
 
 #[derive(Clone)]
 pub(crate) struct Problem {
@@ -26,11 +31,13 @@ pub(crate) struct Problem {
     pub is_outage: bool,
     pub title: String,
     pub sentence: String,
+    /// The page that says more, where `why` does not.
+    pub page: Option<String>,
     is_certain: bool,
 }
 
 fn certain(subject: Subject, is_outage: bool, title: &str, sentence: String) -> Problem {
-    Problem { subject, is_outage, title: title.to_owned(), sentence, is_certain: true }
+    Problem { subject, is_outage, title: title.to_owned(), sentence, page: None, is_certain: true }
 }
 
 /// The worst first.
@@ -59,9 +66,13 @@ pub(crate) fn suspects(snapshot: &Snapshot) -> Vec<Problem> {
             }
         }
     }
+    if let Some(problem) = snapshot.bucket.problems.first() {
+        of_cluster(false, "Bucket", crate::text::sentence(problem));
+    }
     found.extend(of_partitions(snapshot, true));
     found.extend(of_partitions(snapshot, false));
     found.extend(snapshot.mirrors.iter().filter_map(of_mirror));
+    found.extend(snapshot.connect.iter().flat_map(of_connect));
     let mut groups: Vec<(i64, Problem)> = Vec::new();
     for group in &snapshot.groups {
         groups.extend(of_group(group, snapshot).map(|found| (-group.lag.unwrap_or(0), found)));
@@ -102,6 +113,37 @@ fn of_mirror(link: &LinkStatus) -> Option<Problem> {
         _ => return None,
     };
     Some(certain(Subject::Cluster, false, title, format!("Mirror {} {state}.", link.name)))
+}
+
+fn of_connect(view: &ConnectView) -> Vec<Problem> {
+    let problem = |title: &str, sentence: String, page: String| Problem {
+        page: Some(page),
+        ..certain(Subject::Cluster, false, title, sentence)
+    };
+    let all = "/connectors".to_owned();
+    let rows = match &**view {
+        Ok(rows) => rows,
+        Err(failure) if failure.kind == FailureKind::Denied => return Vec::new(),
+        Err(failure) => return vec![problem("Connect unavailable", failure.message.clone(), all)],
+    };
+    let connectors = rows.iter().map(|row| &row.connector);
+    let failed: Vec<&Connector> = connectors.filter(|it| it.first_failure().is_some()).collect();
+    if failed.len() > CONNECTORS_NAMED_MAX {
+        let connectors = count_of(failed.len(), "connector");
+        let sentence = format!("{connectors} have failed, or have failed tasks.");
+        return vec![problem("Connectors failed", sentence, all)];
+    }
+    let of_connector = |connector: &Connector| {
+        let (name, tasks) = (&connector.name, count_of(connector.failed_tasks(), "failed task"));
+        let (title, state) = match connector.run.has_failed() {
+            true => ("Connector failed", "failed"),
+            false => ("Task failed", tasks.as_str()),
+        };
+        let error = connector.first_failure().and_then(|run| run.error.as_deref());
+        let sentence = format!("Connector {name} has {state}. {}", error.unwrap_or_default());
+        problem(title, sentence.trim_end().to_owned(), links::connector(name))
+    };
+    failed.into_iter().map(of_connector).collect()
 }
 
 fn of_group(group: &GroupRow, snapshot: &Snapshot) -> Option<Problem> {

@@ -23,6 +23,7 @@ use crate::pages;
 use crate::prefix::Prefix;
 use crate::records::{export, histogram, stream};
 use crate::sessions::{Session, Sessions};
+use crate::sign_on::{self, SignOnPages};
 use crate::ui::frame::{self, Page};
 use crate::ui::{self, Tone, assets};
 use crate::viewer::Viewer;
@@ -31,6 +32,8 @@ use crate::visit::{Permits, Visit};
 const POLICY: &str =
     "default-src 'self'; frame-ancestors 'none'; base-uri 'none'; form-action 'self'";
 const HTML: &str = "text/html; charset=utf-8";
+const TOKEN_REFUSED: &str = "the identity provider has logged you in, but the brokers refuse its \
+    access token; their log names the reason, such as a missing audience";
 
 pub(crate) struct Router {
     options: Arc<ConsoleOptions>,
@@ -38,6 +41,8 @@ pub(crate) struct Router {
     /// `None` if people log in.
     shared: Option<Arc<Viewer>>,
     sessions: Sessions,
+    /// `None` unless people log in at an identity provider.
+    sign_on: Option<SignOnPages>,
     permits: Arc<Permits>,
     logins: Semaphore,
     /// Cookies ignore ports, so the name has the port: two consoles on one host keep theirs apart.
@@ -121,8 +126,12 @@ impl Router {
             viewer.note_visit();
         }
         let streams = Arc::new(Semaphore::new(STREAMS_MAX));
+        let sign_on = options.identity_provider.clone().map(|provider| {
+            SignOnPages::new(provider, port, hmac_sha256(&token_key, &[b"sign on"]).to_vec())
+        });
         Self {
             options,
+            sign_on,
             poll_runtime,
             shared,
             sessions: Sessions::default(),
@@ -161,6 +170,15 @@ impl Router {
         }
         let is_login = self.shared.is_none() && request.path() == ["login"];
         let session = request.cookie(&self.cookie).and_then(|id| self.sessions.find(id));
+        if let Some(pages) = &self.sign_on
+            && let ["login", step @ ..] = request.path().as_slice()
+        {
+            return self.sign_on(pages, &request, step, session.is_some()).await;
+        }
+        if let Some(session) = session.as_ref().filter(|_| request.path() != ["logout"]) {
+            session.viewer.confirm_login().await;
+        }
+        let session = session.filter(|session| !session.has_ended());
         let viewer = self.shared.clone().or(session.as_ref().map(|it| Arc::clone(&it.viewer)));
         let token = self.token(session.as_deref().filter(|_| !is_login));
         if viewer.is_none() && !is_login {
@@ -199,10 +217,13 @@ impl Router {
         match request.path()[..] {
             ["logout"] => {
                 self.sessions.close(session);
-                Some(
-                    redirect("/login")
-                        .with_header("set-cookie", &self.set_cookie(request, "; Max-Age=0")),
-                )
+                let mut next = "/login";
+                if let Some(sign_on) = session.viewer.sign_on() {
+                    sign_on::revoke(Arc::clone(sign_on));
+                    next = "/login?left=true";
+                }
+                let cookie = self.set_cookie(request, "; Max-Age=0");
+                Some(redirect(next).with_header("set-cookie", &cookie))
             }
             ["coordinators", "login"] => {
                 let digest =
@@ -216,8 +237,8 @@ impl Router {
 
     fn set_cookie(&self, request: &HttpRequest, value: &str) -> String {
         // A proxy in front may have ended the TLS connection.
-        let is_secure =
-            request.is_tls || request.header("origin").is_some_and(|it| it.starts_with("https:"));
+        let is_secure = sign_on::is_https(request)
+            || request.header("origin").is_some_and(|it| it.starts_with("https:"));
         let secure = if is_secure { "; Secure" } else { "" };
         format!("{}={value}; Path=/; HttpOnly; SameSite=Strict{secure}", self.cookie)
     }
@@ -230,14 +251,51 @@ impl Router {
             password: Secret::new(password.to_owned()),
             ..template
         };
-        let viewer = Viewer::new(&self.options, &self.poll_runtime, Some(login));
         let _permit = self.logins.acquire().await;
+        self.admit(login, "the name or the password is wrong").await
+    }
+
+    /// Opens a session if the cluster accepts the login, and fails with `refusal` if it does not.
+    async fn admit(&self, login: SaslLogin, refusal: &str) -> Outcome<Arc<Session>> {
+        let viewer = Viewer::new(&self.options, &self.poll_runtime, Some(login));
         match viewer.admin().await {
             Ok(_) => self.sessions.open(viewer),
             Err(error) if error.code() == Some(ErrorCode::SaslAuthenticationFailed) => {
-                Err(Failure::new(FailureKind::Denied, "the name or the password is wrong"))
+                Err(Failure::new(FailureKind::Denied, refusal))
             }
             Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Everything below `/login`, which then takes no password.
+    async fn sign_on(
+        &self,
+        pages: &SignOnPages,
+        request: &HttpRequest,
+        step: &[&str],
+        has_session: bool,
+    ) -> HttpResponse {
+        match step {
+            _ if request.method != Method::GET => {
+                HttpResponse::text(StatusCode::METHOD_NOT_ALLOWED, "use GET\n")
+                    .with_header("allow", "GET")
+            }
+            // A link from another site has come without the session's cookie.
+            ["start"] if has_session => redirect(request.query.get("next").unwrap_or_default()),
+            ["start"] => pages.start(request).await,
+            ["callback"] => {
+                let opened = async {
+                    let _permit = self.logins.acquire().await;
+                    let login = pages.redeem(request).await?;
+                    let subject = login.sign_on().and_then(|it| it.subject()).unwrap_or_default();
+                    let (user, peer) = (login.user.clone(), request.peer);
+                    let session = self.admit(login, TOKEN_REFUSED).await?;
+                    tracing::info!(user, subject, %peer, "logged in");
+                    Outcome::Ok(self.set_cookie(request, &session.id))
+                };
+                pages.finish(request, opened.await)
+            }
+            _ => pages.offer(request),
         }
     }
 

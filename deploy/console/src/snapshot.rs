@@ -13,6 +13,7 @@ use ottla_common::mirror::status::LinkStatus;
 use ottla_common::types::TopicPartition;
 use ottla_operations::rates::Rate;
 
+use crate::connect::ConnectView;
 pub(crate) use reader::SnapshotReader;
 
 #[derive(Default)]
@@ -34,6 +35,10 @@ pub(crate) struct Snapshot {
     pub clients: Vec<Rate>,
     /// Empty on Kafka, and without Describe on the cluster.
     pub mirrors: Vec<LinkStatus>,
+    /// `None` if the console has no Connect worker, or until the first reading has ended.
+    pub connect: Option<ConnectView>,
+    /// Without a URL on Kafka, without a bucket, and without Describe on the cluster.
+    pub bucket: ottla_operations::bucket::BucketStatus,
     pub totals: Totals,
     /// Why groups or their offsets are missing.
     pub group_warnings: Vec<String>,

@@ -1,5 +1,6 @@
 //! The cluster as one identity sees it: its connections, the latest snapshot, and the history. A
-//! console without logins has one viewer. With logins each user has one, for all their sessions.
+//! console without logins has one viewer. With passwords each user has one, for all their sessions;
+//! with single sign-on each session has one.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -11,6 +12,7 @@ use ottla_client::admin::Admin;
 use ottla_client::cluster::{Cluster, ClusterOptions};
 use ottla_common::clock::{monotonic_ms, wall_time_ms};
 use ottla_common::kafka_client::{ClientError, SaslLogin};
+use ottla_common::oidc::SignOn;
 use ottla_common::tasks;
 use ottla_operations::registry::{Decoder, RegistryClient};
 use ottla_operations::why::{self, Answer, Subject, WhyOptions};
@@ -23,8 +25,8 @@ use tokio::time::{sleep, timeout};
 use crate::failure::{Failure, Outcome};
 use crate::history::History;
 use crate::limits::{
-    EXPLAIN_EVERY_MS, EXPLAINED_MAX, HISTORY_MS, POLL_PAUSE_FACTOR, POLL_UNWATCHED, POLL_WATCHED,
-    STREAMS_MAX, STREAMS_PER_USER_MAX, WATCHED_FOR_MS,
+    EXPLAIN_EVERY_MS, EXPLAINED_MAX, HISTORY_MS, PASSWORD_CHECK_MS, POLL_PAUSE_FACTOR,
+    POLL_UNWATCHED, POLL_WATCHED, STREAMS_MAX, STREAMS_PER_USER_MAX, WATCHED_FOR_MS,
 };
 use crate::options::ConsoleOptions;
 use crate::problems::{self, Problem};
@@ -74,6 +76,8 @@ pub(crate) struct Viewer {
     /// When a page was last requested, on the monotonic clock; `None` while nothing polls.
     visited_ms: Mutex<Option<u64>>,
     is_revoked: AtomicBool,
+    /// When to try the password again, on the monotonic clock. Locked during the attempt.
+    password_due_ms: tokio::sync::Mutex<u64>,
     answers: Mutex<Vec<Answer>>,
     /// When to ask `why` again, on the monotonic clock.
     explain_due_ms: AtomicU64,
@@ -101,15 +105,56 @@ impl Viewer {
             wake: Arc::default(),
             visited_ms: Mutex::default(),
             is_revoked: AtomicBool::new(false),
+            password_due_ms: (monotonic_ms() + PASSWORD_CHECK_MS).into(),
             answers: Mutex::default(),
             explain_due_ms: AtomicU64::new(0),
             notices: Mutex::default(),
         })
     }
 
-    /// Whether the cluster no longer accepts the login.
+    pub(crate) fn sign_on(&self) -> Option<&Arc<SignOn>> {
+        self.login.as_ref()?.sign_on()
+    }
+
+    /// Whether the cluster or the identity provider no longer accepts the login.
     pub(crate) fn is_revoked(&self) -> bool {
-        self.is_revoked.load(Relaxed)
+        self.is_revoked.load(Relaxed) || self.sign_on().is_some_and(|it| it.has_ended())
+    }
+
+    /// Refreshes the token or tries the password, if that is due. Only a refusal revokes the login,
+    /// never an outage.
+    pub(crate) async fn confirm_login(self: &Arc<Self>) {
+        if let Some(sign_on) = self.sign_on() {
+            let _ = sign_on.access_token().await;
+            return;
+        }
+        let is_down = self.observed.borrow().outage.is_some();
+        match self.password_due_ms.try_lock().map(|due_ms| monotonic_ms() >= *due_ms) {
+            _ if self.login.is_none() => return,
+            Ok(false) => return,
+            Err(_) if is_down => return,
+            _ => {}
+        }
+        let viewer = Arc::clone(self);
+        // A task, so that the answer counts even if the request is gone by then.
+        let checked = tasks::spawn(async move {
+            let mut due_ms = viewer.password_due_ms.lock().await;
+            if monotonic_ms() >= *due_ms {
+                if let Err(error) = viewer.connect(viewer.cluster_options(0)).await {
+                    viewer.note_failure(&error);
+                }
+                *due_ms = monotonic_ms() + PASSWORD_CHECK_MS;
+            }
+        });
+        if !is_down {
+            let _ = timeout(SNAPSHOT_WAIT, checked).await;
+        }
+    }
+
+    fn note_failure(&self, error: &ClientError) {
+        if self.login.is_some() && error.code() == Some(ErrorCode::SaslAuthenticationFailed) {
+            self.is_revoked.store(true, Relaxed);
+        }
     }
 
     fn cluster_options(&self, api_timeout_ms: u64) -> ClusterOptions {
@@ -206,7 +251,8 @@ impl Viewer {
                 let mut options = self.cluster_options(POLL_RETRIES_MS);
                 let timeout_ms = &mut options.client.request_timeout_ms;
                 *timeout_ms = POLL_REQUEST_TIMEOUT_MS.min(*timeout_ms);
-                reader.insert(SnapshotReader::new(self.connect(options).await?))
+                let admin = self.connect(options).await?;
+                reader.insert(SnapshotReader::new(admin, self.options.connect.clone()))
             }
         };
         let previous = Arc::clone(&self.observed.borrow().snapshot);
@@ -228,8 +274,7 @@ impl Viewer {
                 (observed.snapshot, observed.outage) = (Arc::new(snapshot), None);
             }
             Err(error) => {
-                let is_refused = error.code() == Some(ErrorCode::SaslAuthenticationFailed);
-                self.is_revoked.store(is_refused && self.login.is_some(), Relaxed);
+                self.note_failure(&error);
                 self.history.lock().add_failure(wall_time_ms().max(observed.snapshot.at_ms));
                 observed.outage = Some(error.to_string());
             }

@@ -31,6 +31,20 @@ brokers:
   # Further keys of broker.properties, such as "num.partitions: 6".
   config: {}
 
+# A bucket in S3, for tiered storage and the backup of the whole cluster.
+bucket:
+  # s3://BUCKET/PREFIX; empty for none.
+  url: ""
+  # amazon, or the URL of another server.
+  endpoint: ""
+  region: us-east-1
+  # environment (keys in the secret), web-identity or container (by the service account), or instance.
+  credentials: ""
+  # A secret whose keys become the brokers' variables: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and
+  # OTTLA_BROKER_BUCKET_BACKUP_PASSWORD to have users and tokens backed up. Keep a copy outside of this cluster.
+  secret: ""
+  serviceAccount: ""
+
 # A second listener for clients outside of Kubernetes, with a service for each broker.
 external:
   # Broker pod N advertises broker-N.DOMAIN. Empty for no access from outside.

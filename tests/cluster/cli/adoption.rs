@@ -274,6 +274,10 @@ async fn kafka_is_given_nothing_outdated() {
         expect_refusal(3, "", text).await;
     }
     fs::write(&file, generation).unwrap();
+    let evicted = site.data.join("3/plain-0/evicted");
+    fs::write(&evicted, "").unwrap();
+    expect_refusal(3, "", "only in the bucket").await;
+    fs::remove_file(evicted).unwrap();
     for (path, text) in [
         ("/cluster/restored", "restored from a backup"),
         ("/brokers/topics/plain/configured", "are missing"),

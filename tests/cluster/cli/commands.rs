@@ -79,7 +79,7 @@ fn completions_know_the_commands() {
 fn links_take_kafkas_flags() {
     let dir = ottla_testing::folder();
     let (code, made, _) = ottla(&["kafka-links", dir.path().to_str().unwrap()]);
-    assert_eq!((code, made.lines().count()), (0, 29));
+    assert_eq!((code, made.lines().count()), (0, 30));
     let again = ottla(&["kafka-links", dir.path().to_str().unwrap()]);
     assert_eq!(again.0, 0, "older links are replaced");
     let tool = dir.path().join("kafka-topics.sh");

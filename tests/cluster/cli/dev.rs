@@ -216,6 +216,6 @@ fn ottla_dev_starts_all_brokers_of_an_existing_folder() {
 #[test]
 fn the_page_of_commands_is_current() {
     let page = cli_reference::page(&ottla_binary().unwrap()).unwrap();
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/cli.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/cli.md");
     assert_eq!(std::fs::read_to_string(path).unwrap(), page, "`cargo dev docs` writes it");
 }

@@ -173,6 +173,39 @@ async fn removing_a_dead_broker_with_the_only_replica_fails_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_stopped_broker_is_not_shown_as_running() {
+    let operator = Operator::new().await;
+    let mut brokers = cluster(2, &[("orders", &[1, 2])]).await;
+    brokers.stop_broker(2).await.unwrap();
+    until(&brokers, |image| !image.brokers.contains_key(&BrokerId(2))).await;
+    let status = operator.json(&brokers, &["cluster", "status"]).await;
+    assert_eq!(status["brokers"][1]["state"], "down", "{status}");
+    let described = operator.json(&brokers, &["cluster", "describe"]).await;
+    assert_eq!(described["brokers"].as_array().unwrap().len(), 1, "{described}");
+    brokers.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cordon_in_the_file_counts_however_it_spells_the_path_and_outlasts_undrain() {
+    let operator = Operator::new().await;
+    let mut brokers = cluster(1, &[]).await;
+    brokers.stop_broker(1).await.unwrap();
+    // The same directory, by way of the root.
+    let dir = brokers.folder(1).join("0");
+    let here = std::env::current_dir().unwrap();
+    let relative = "../".repeat(here.components().count()) + &dir.to_str().unwrap()[1..];
+    let absolute = here.join(&relative);
+    brokers.set_property("log.dirs", Some(&relative));
+    brokers.set_property("cordoned.log.dirs", absolute.to_str());
+    brokers.start_broker(1).await.unwrap();
+    until(&brokers, |image| image.is_cordoned(BrokerId(1))).await;
+    assert_eq!(operator.state_of_first(&brokers).await, "drained");
+    let refused = operator.run(&brokers, &["cluster", "undrain", "1"]).await;
+    assert!(refused.code == 1 && refused.stderr.contains("config file"), "{refused:?}");
+    brokers.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_deleted_topic_is_listed_restored_and_purged() {
     let operator = Operator::new().await;
     let brokers = cluster(1, &[("orders", &[1]), ("__consumer_offsets", &[1])]).await;

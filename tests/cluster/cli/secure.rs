@@ -1,4 +1,5 @@
-//! Clusters from `ottla secure init` and `ottla dev --secure`, used as docs/security.md describes.
+//! Clusters from `ottla secure init` and `ottla dev --secure`, used as
+//! docs/operate/security.md describes.
 
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::fs::PermissionsExt;
@@ -155,7 +156,9 @@ fn three_servers_from_secure_init_serve_only_those_with_a_login_and_rights() {
     assert_refused(&mut alice.ottla("consume orders -f -n 1 --group other"), "ottla acls add");
 
     assert_refused(&mut admin.of("mallory", "guess").ottla("topics list"), "password");
-    assert_refused(&mut ottla(&format!("topics list -b 127.0.0.1:{port}")), "expects TLS");
+    for words in ["expects TLS", "--command-config"] {
+        assert_refused(&mut ottla(&format!("topics list -b 127.0.0.1:{port}")), words);
+    }
     let anonymous = admin.with("anonymous", "security.protocol=SSL");
     assert_refused(&mut anonymous.ottla("topics list"), "SASL");
     assert_refused(&mut anonymous.ottla("coordinator get /cluster/inter_broker_secret"), "");
@@ -181,6 +184,46 @@ fn dev_command(dir: &Path, flags: &str) -> Command {
 fn ready_dev(mut server: Server) -> (Server, Login) {
     let ready: Value = serde_json::from_str(&server.ready()).unwrap();
     (server, Login(ready["command_config"].as_str().unwrap().into()))
+}
+
+#[test]
+fn roles_give_rights_and_travel_in_the_file_of_apply() {
+    let dir = ottla_testing::folder();
+    let (_server, admin) = dev(dir.path(), "--secure ");
+    done(&mut admin.ottla("users set bob --password-stdin"), "secret\n");
+    admin.does("topics create orders");
+    let grant = "acls add Role:shop --producer --topic orders";
+    // Without roles it names a user, as in release 0.1.0.
+    let added = run(&mut admin.ottla(grant), "");
+    let warning = String::from_utf8_lossy(&added.stderr);
+    assert!(added.status.success() && warning.contains("the name of a user"), "{warning}");
+    assert!(admin.does("acls remove Role:shop --yes").contains("User:Role:shop"));
+    assert_refused(&mut admin.ottla(&grant.replace("Role", "Group")), "groups.claim.names");
+    assert_eq!(admin.does("roles create shop bob"), "Created role shop (1 member)\n");
+    assert_refused(&mut admin.ottla(&grant.replace("shop", "shoq")), "ottla roles create");
+    admin.does(grant);
+    done(&mut admin.of("bob", "secret").ottla("produce orders"), "one\n");
+    let explain = || admin.does("acls explain bob write topic:orders");
+    assert!(explain().starts_with("Allowed: Allow Role:shop to Write"), "{}", explain());
+
+    let file = admin.does("export");
+    assert!(file.contains("roles:\n  shop: [bob]\n"), "{file}");
+    let apply = |file: &str| done(&mut admin.ottla("apply - --prune"), file);
+    assert!(apply(&file).starts_with("No changes"));
+    admin.does("users delete bob");
+    let listed: Value = serde_json::from_str(&admin.does("roles list --json")).unwrap();
+    assert_eq!(listed["deleted_users"][0], "bob", "{listed}");
+    assert!(explain().starts_with("Denied"));
+
+    assert_refused(&mut admin.ottla("roles delete shop"), "Remove them first");
+    let applied = apply(&file.replace("shop", "till"));
+    assert!(
+        applied.contains("+ role \"till\"") && applied.contains("- role \"shop\""),
+        "{applied}"
+    );
+    assert!(explain().starts_with("Allowed: Allow Role:till"));
+    admin.does("roles remove till bob");
+    assert!(explain().starts_with("Denied"));
 }
 
 #[test]

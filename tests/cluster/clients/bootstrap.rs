@@ -87,7 +87,8 @@ async fn a_broker_keeps_serving_without_a_coordinator_and_reconnects_to_it() {
     assert!(stop.finish(TIMEOUT).await);
 }
 
-/// Some clients use the bootstrap server's list of APIs for all brokers.
+/// Some clients use the bootstrap server's list of APIs for all brokers. A coordinator without a
+/// broker answers with its own.
 #[tokio::test]
 async fn the_coordinator_lists_each_api_of_the_brokers_in_versions_that_they_serve() {
     let node = Node::start(&[]).await.unwrap();
@@ -96,7 +97,9 @@ async fn the_coordinator_lists_each_api_of_the_brokers_in_versions_that_they_ser
         client_software_version: "1".into(),
         ..ApiVersionsRequest::default()
     };
-    let mut coordinator = RawClient::connect(node.coordinator).await.unwrap();
+    let dir = ottla_testing::folder();
+    let (alone, stop) = coordinator(dir.path(), "127.0.0.1:0").await;
+    let mut coordinator = RawClient::connect(alone).await.unwrap();
     let listed = coordinator.call(3, &request).await.unwrap().api_keys;
     let served = node.client().await.unwrap().call(3, &request).await.unwrap().api_keys;
     assert_eq!(listed.len(), served.len());
@@ -104,6 +107,7 @@ async fn the_coordinator_lists_each_api_of_the_brokers_in_versions_that_they_ser
         assert_eq!((listed.api_key, listed.min_version), (served.api_key, served.min_version));
         assert!(listed.max_version <= served.max_version, "{listed:?}");
     }
+    assert!(stop.finish(TIMEOUT).await);
     node.stop().await;
 }
 

@@ -364,6 +364,24 @@ async fn undeliverable_records_reach_the_dead_letter_topic_on_another_broker() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_broker_may_create_a_dead_letter_topic_with_its_own_prefix() {
+    let properties = [
+        ("errors.deadletterqueue.auto.create.topics.enable", "true"),
+        ("errors.deadletterqueue.topic.name.prefix", "failed."),
+    ];
+    let configs = [("errors.deadletterqueue.topic.name", "failed.jobs")];
+    let queue = Queue::start(1, &properties, &configs).await;
+    queue.produce(&[("x", None)]).await;
+    let mut a = queue.member("a").await;
+    a.take().await;
+    assert_eq!(a.acknowledge(&[(0, REJECT)]).await, ErrorCode::None);
+    queue.until_start_is(1).await;
+    let letters = queue.brokers.broker(1).parts().replicas.partition("failed.jobs", 0).unwrap();
+    assert_eq!(letters.high_watermark(), 1);
+    queue.brokers.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_state_topic_is_pruned_and_forgets_deleted_topics() {
     let properties = [
         ("share.coordinator.state.topic.prune.interval.ms", "50"),

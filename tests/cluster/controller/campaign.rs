@@ -73,6 +73,7 @@ impl Fixture {
             rack: None,
             shutting_down: false,
             open_listeners: Vec::new(),
+            log_dirs: Default::default(),
         };
         image.brokers.insert(BROKER, Arc::new(broker));
         self.publisher.publish(Arc::new(image));

@@ -200,6 +200,12 @@ async fn a_cordoned_broker_gets_no_new_replicas() {
     let refused = admin.create_topic(&NewTopic::new("wide", 1, 2)).await;
     assert_eq!(refused.unwrap_err().code(), Some(ErrorCode::InvalidReplicationFactor));
     admin.create_topic(&NewTopic::new("narrow", 4, 1)).await.unwrap();
+    for (topic, target) in [("narrow", &[2, 1][..]), (TOPIC, &[1])] {
+        let moves = BTreeMap::from([(topic.into(), BTreeMap::from([(0, Some(ids(target)))]))]);
+        let outcomes = brokers.broker(1).parts().admin.reassign(moves, true).await;
+        let refusal = outcomes[topic][&0].clone().unwrap_err();
+        assert!(refusal.message.contains("cordoned"), "{refusal}");
+    }
     let image = &brokers.broker(2).parts().image;
     let image = image.wait_until(TIMEOUT, |image| image.topic("narrow").is_some()).await.unwrap();
     let placed = image.topic("narrow").unwrap().partitions.iter();

@@ -81,10 +81,10 @@ async fn quorum(client: &mut RawClient) -> PartitionData {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn describe_quorum_reports_the_offsets_of_all_voters() {
+async fn describe_quorum_reports_the_offsets_of_all_voters_and_brokers() {
     let dir = ottla_testing::folder();
     let path = dir.path().to_owned();
-    let start = move || DevProcess::start(&path, &["--coordinators", "3", "--brokers", "1"]);
+    let start = move || DevProcess::start(&path, &["--coordinators", "3", "--brokers", "2"]);
     let dev = tokio::task::spawn_blocking(start).await.unwrap().unwrap();
     let mut client = RawClient::connect(dev.brokers[0].parse().unwrap()).await.unwrap();
     // A new leader does not know the offsets of all others yet.
@@ -92,7 +92,9 @@ async fn describe_quorum_reports_the_offsets_of_all_voters() {
     loop {
         let quorum = quorum(&mut client).await;
         assert_eq!(quorum.current_voters.len(), 3);
-        if quorum.current_voters.iter().all(|voter| voter.log_end_offset >= 0) {
+        let mut all = quorum.current_voters.iter().chain(&quorum.observers);
+        if quorum.observers.len() == 2 && all.all(|member| member.log_end_offset >= 0) {
+            assert!(quorum.observers.iter().all(|it| !it.replica_directory_id.is_zero()));
             break;
         }
         assert!(Instant::now() < deadline, "{quorum:?}");

@@ -13,6 +13,7 @@ use ottla_common::kafka_client::{ClientOptions, ClientSecurity, SaslLogin, SaslM
 use ottla_common::mirror::comparison::MirrorVerdict;
 use ottla_common::mirror::requests::{LinkChange, MirrorRequest};
 use ottla_common::mirror::{LinkSettings, NameFilter, SourceProperties};
+use ottla_common::role_requests::RoleChange;
 use ottla_common::types::BrokerId;
 use ottla_protocol::ErrorCode;
 
@@ -142,6 +143,35 @@ async fn a_group_that_the_source_refuses_is_unknown_and_keeps_its_offsets() {
         seen.contains("a group that you may not describe") && !seen.contains(GROUP)
     })
     .await;
+    mirror.stop().await;
+    source.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_role_that_is_missing_or_has_other_members_is_a_difference() {
+    let open = [SECURE[4], ("super.users", "User:ANONYMOUS")];
+    let source = Side::start_with(1, &open, ClientOptions::default()).await;
+    let mirror = Side::start_with(1, &open, ClientOptions::default()).await;
+    source.create(TOPIC, 1, &[]).await;
+    let members = |user: &str| vec![format!("User:{user}")];
+    let new = |user| RoleChange::Create { members: members(user), with_acls: true };
+    source.admin.change_role("staff", new("carol"), false).await.unwrap();
+    let mut acl = may_read("");
+    acl.entry.principal = "Role:staff".to_owned();
+    source.admin.create_acls(&[acl]).await.unwrap();
+
+    mirror.link(source.settings()).await;
+    mirror.mismatch("the role \"staff\" does not exist").await;
+    mirror.admin.change_role("staff", new("dave"), false).await.unwrap();
+    mirror.mismatch("the role staff has other members here").await;
+    mirror.admin.change_role("staff", RoleChange::Replace(members("carol")), false).await.unwrap();
+    mirror.until_equal().await;
+
+    for side in [&source, &mirror] {
+        let group = RoleChange::Add(vec!["Group:temps".to_owned()]);
+        side.admin.change_role("staff", group, false).await.unwrap();
+    }
+    mirror.mismatch("the groups in the role staff do not count as members here").await;
     mirror.stop().await;
     source.stop().await;
 }

@@ -30,6 +30,24 @@ async fn a_paused_mirror_and_one_without_its_source_are_unknown() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_mirror_without_topics_reports_the_silence_of_its_source() {
+    let http = [("http.listen", "127.0.0.1:0")];
+    let source = Side::start(1).await;
+    let mirror = Side::start_with(1, &http, ClientOptions::default()).await;
+    mirror.link(source.settings()).await;
+    source.stop().await;
+    let url = format!("http://{}/metrics", mirror.brokers.broker(1).http_address.unwrap());
+    let client = HttpClient::new(ConnectorOptions::default(), 1 << 24);
+    until(true, async || {
+        let page = client.send(Method::GET, &url, &[], Default::default()).await.unwrap().body;
+        let page = String::from_utf8_lossy(&page);
+        page.contains("ottla_mirror_source_silence_seconds{link=\"move\"}")
+    })
+    .await;
+    mirror.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_safer_of_two_defaults_holds_and_too_few_replicas_are_reported() {
     let strict = [("min.insync.replicas", "2")];
     let source = Side::start_with(2, &strict, ClientOptions::default()).await;

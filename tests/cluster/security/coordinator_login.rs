@@ -182,3 +182,43 @@ async fn a_stock_listener_serves_its_machine_and_is_reported_only_if_it_is_open(
     }
     assert!(shutdown.finish(TIMEOUT).await);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_broker_reads_the_stores_that_its_configs_describe() {
+    let fixtures = concat!(env!("CARGO_MANIFEST_DIR"), "/../common/src/tls/fixtures");
+    let (dir, shutdown) = (ottla_testing::folder(), Shutdown::new());
+    let options = format!(
+        "tls.listen=127.0.0.1:0\ntls.key.store={fixtures}/broker.pem\ntls.client.auth=none"
+    );
+    let server = coordinator(dir.path(), &options, &shutdown).await;
+    let right = format!(
+        "{LOGIN}\ncoordinator.connect={}\ncoordinator.ssl.enable=true\n\
+         coordinator.set.acl=false\n\
+         coordinator.ssl.truststore.location={fixtures}/ca.jks\n\
+         coordinator.ssl.truststore.password=password\n\
+         coordinator.ssl.keystore.location={fixtures}/server-key-password.jks\n\
+         coordinator.ssl.keystore.password=password\ncoordinator.ssl.key.password=another\n\
+         http.listen=127.0.0.1:0\nhttp.ssl.keystore.location={fixtures}/server-key-password.jks\n\
+         http.ssl.keystore.password=password\nhttp.ssl.key.password=another",
+        server.secure_address.unwrap()
+    );
+    for wrong in [
+        "coordinator.ssl.truststore.password=wrong",
+        "coordinator.ssl.truststore.type=PKCS11",
+        "coordinator.ssl.keystore.location=/missing",
+        "coordinator.ssl.keystore.password=wrong",
+        "coordinator.ssl.keystore.type=PKCS11",
+        "coordinator.ssl.key.password=wrong",
+        "coordinator.ssl.crl=/missing",
+        "http.ssl.keystore.password=wrong",
+        "http.ssl.key.password=wrong",
+    ] {
+        let started = broker(dir.path(), &server, &format!("{right}\n{wrong}")).await;
+        assert!(started.is_err(), "{wrong}");
+    }
+    let running = broker(dir.path(), &server, &right).await.unwrap();
+    let open = open_nodes(&client(&server, Some("broker:secret")).await).await;
+    assert!(open.iter().any(|path| path == "/brokers/ids"), "{open:?}");
+    running.stop().await;
+    assert!(shutdown.finish(TIMEOUT).await);
+}

@@ -1,7 +1,8 @@
 // Kafka's Java client produces, commits a transaction, consumes in groups of both protocols and administers, each with a
 // new client.
 //
-// usage: FirstCalls HOST:PORT
+// usage: FirstCalls HOST:PORT,...
+import java.nio.file.*;
 import java.time.Duration;
 import java.util.*;
 import org.apache.kafka.clients.admin.*;
@@ -12,9 +13,11 @@ import org.apache.kafka.common.serialization.*;
 
 public class FirstCalls {
     static String address;
+    static Properties security = new Properties();
 
     static Map<String, Object> config(String... pairs) {
         Map<String, Object> config = new HashMap<>(Map.of("bootstrap.servers", address));
+        security.forEach((key, value) -> config.put((String) key, value));
         for (int i = 0; i < pairs.length; i += 2) config.put(pairs[i], pairs[i + 1]);
         return config;
     }
@@ -29,6 +32,8 @@ public class FirstCalls {
 
     public static void main(String[] arguments) throws Exception {
         address = arguments[0];
+        String file = System.getenv("CLIENT_PROPERTIES");
+        if (file != null) security.load(Files.newBufferedReader(Path.of(file)));
         String topic = "first-" + ProcessHandle.current().pid();
         try (Admin admin = Admin.create(config())) {
             admin.createTopics(List.of(new NewTopic(topic + "-created", 2, (short) 1))).all().get();

@@ -1,12 +1,19 @@
 // kafkajs uses topics that do not exist yet, each with a new client. The broker creates them.
 //
-// usage: node first_calls.js HOST:PORT
+// usage: node first_calls.js HOST:PORT,…
 process.env.KAFKAJS_NO_PARTITIONER_WARNING = "1";
 const assert = require("assert");
+const { readFileSync } = require("fs");
 const { Kafka, logLevel } = require("kafkajs");
 
 const topic = `first-${process.pid}`;
-const kafka = () => new Kafka({ brokers: [process.argv[2]], logLevel: logLevel.NOTHING, retry: { retries: 10 } });
+const { CA_FILE, ADMIN_PASSWORD } = process.env;
+const security = CA_FILE && {
+  ssl: { ca: readFileSync(CA_FILE) },
+  sasl: { mechanism: "scram-sha-512", username: "admin", password: ADMIN_PASSWORD },
+};
+const brokers = process.argv[2].split(",");
+const kafka = () => new Kafka({ brokers, ...security, logLevel: logLevel.NOTHING, retry: { retries: 10 } });
 
 async function send(topic, value) {
   const producer = kafka().producer();

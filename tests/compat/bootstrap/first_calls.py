@@ -1,6 +1,6 @@
 """kafka-python produces, commits a transaction, consumes in a group and administers, each with a new client.
 
-usage: first_calls.py HOST:PORT
+usage: first_calls.py HOST:PORT,…
 """
 
 import os
@@ -13,10 +13,14 @@ from kafka.admin import ConfigResource, ConfigResourceType, NewTopic
 
 TIMEOUT_S = 60
 topic = f"first-{os.getpid()}"
+security = {}
+if "CA_FILE" in os.environ:
+    security = {"security_protocol": "SASL_SSL", "ssl_cafile": os.environ["CA_FILE"], "sasl_mechanism": "SCRAM-SHA-512",
+                "sasl_plain_username": "admin", "sasl_plain_password": os.environ["ADMIN_PASSWORD"]}
 
 
 def connect(kind, *topics, **options):
-    return closing(kind(*topics, bootstrap_servers=sys.argv[1], **options))
+    return closing(kind(*topics, bootstrap_servers=sys.argv[1], **security, **options))
 
 
 with connect(KafkaAdminClient) as admin:

@@ -1,59 +1,77 @@
 #!/usr/bin/env bash
-# Each Kafka client with a coordinator as its only bootstrap server. The short suites of the other folders run again
-# that way. The programs of this folder run both ways, and start a new client for each kind of call, so that the call is
-# its first.
-# usage: run.sh FOLDER [CLIENT…]     CLIENT: names in `clients` below (the default), quix or connect
-# Needs what those suites need: python3 with venv, Node.js, Go, and a JDK with mvn.
+# Each Kafka client produces, joins a group and administers, with three coordinators as its bootstrap servers. One of them
+# is down, and the cluster is new each time (cluster.py). The programs start a new client for each kind of call, so that
+# the call is its first.
+# usage: run.sh FOLDER [CLIENT…]     CLIENT: names in `clients` below (the default)
+#                                    MODES: some of "open secure direct" (the default); the last names the brokers instead
+# Needs kcat, python3 with venv, Node.js, Go, a JDK with mvn, and for rdkafka make and the headers of OpenSSL.
 set -uo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 . "$here/../../harness/suite.sh"
 use_binaries "${1:-}"
 shift
-clients=(ottla kcat confluent-kafka aiokafka kafka-python-2 kafka-python-3 kafkajs franz-go sarama java)
+clients=(ottla kcat confluent-kafka aiokafka kafka-python-2 kafka-python-3 kafkajs franz-go sarama rdkafka java quix connect)
 [ $# = 0 ] || clients=("$@")
 
-suite() { BOOTSTRAP=coordinator "$here/../$1/run.sh" "$binaries" "${@:2}"; }
+on_new_cluster() { PYTHONPATH=$top/tests/harness python3 "$here/cluster.py" "$binaries" "$mode" "$@"; } # COMMAND...
 
-# Runs a command with the coordinator's address as its last argument, on a cluster without any topic, and then with the
-# broker's.
-both_ways() ( # COMMAND...
-    use_broker "$binaries" --config group.initial.rebalance.delay.ms=0 --config offsets.topic.num.partitions=2 \
-        --config transaction.state.log.num.partitions=2
-    timeout 240 "$@" "$(dev_address "$scratch/dev" coordinator)" && timeout 240 "$@" "$address"
-)
-
-kafka_python() { # NAME VERSION
+in_python() { # ENVIRONMENT PACKAGE SCRIPT [ARGUMENT]
     local environment
-    environment=$(venv "$1" "kafka-python==$2") && both_ways "$environment/bin/python" "$here/first_calls.py"
+    environment=$(venv "$1" "$2") && on_new_cluster "$environment/bin/python" "$here/$3" "${@:4}"
+}
+
+build_rdkafka() { # FOLDER
+    mkdir -p "$1/src" && cp -p "$here/first_calls.rs" "$1/src/main.rs" || return
+    printf '%s\n' '[package]' 'name = "first_calls"' 'version = "0.0.0"' 'edition = "2024"' '[workspace]' '[dependencies]' \
+        'futures-executor = "0.3"' 'rdkafka = { version = "=0.39.0", default-features = false, features = ["ssl"] }' >"$1/Cargo.toml"
+    # The crate always optimizes librdkafka, which takes long. The last -O counts.
+    printf '#!/bin/sh\nexec cc "$@" -O0 -g0\n' >"$1/cc" && chmod +x "$1/cc" || return
+    (cd "$1" && CC=$1/cc CARGO_TARGET_DIR=$1/target CARGO_PROFILE_DEV_DEBUG=false CARGO_INCREMENTAL=0 cargo build --quiet)
 }
 
 client() {
     case $1 in
-    ottla) both_ways bash "$here/first_calls.sh" "$ottla" ;;
-    kcat | aiokafka | quix | connect) suite "$1" ;;
-    confluent-kafka) suite confluent_kafka transactions && suite confluent_kafka roundtrip ;;
-    kafka-python-2) kafka_python kafka_python_2 2.2.15 ;;
-    kafka-python-3) kafka_python kafka_python_3 3.0.12 ;;
-    kafkajs) suite node && NODE_PATH=$SUITES_DIR/node/node_modules both_ways node "$here/first_calls.js" ;;
-    franz-go) suite go ;;
-    sarama)
-        GOPATH=$SUITES_DIR/go/path GOCACHE=$SUITES_DIR/go/cache GOFLAGS=-modcacherw \
-            go build -C "$here/../logins/go" -o "$SUITES_DIR/go/sarama" ./bootstrap && both_ways "$SUITES_DIR/go/sarama"
+    ottla) on_new_cluster bash "$here/first_calls.sh" "$ottla" ;;
+    kcat) on_new_cluster bash "$here/first_calls_kcat.sh" ;;
+    confluent-kafka) on_new_cluster "$top/tests/harness/python" "$here/first_calls_librdkafka.py" "$1" ;;
+    quix) in_python quix quixstreams first_calls_librdkafka.py "$1" ;;
+    aiokafka) in_python aiokafka aiokafka first_calls_aiokafka.py ;;
+    kafka-python-2) in_python kafka_python_2 kafka-python==2.2.15 first_calls.py ;;
+    kafka-python-3) in_python kafka_python_3 kafka-python==3.0.12 first_calls.py ;;
+    kafkajs)
+        local work=$SUITES_DIR/bootstrap-node
+        mkdir -p "$work" && cp "$here/../node/package.json" "$work" || return
+        [ -d "$work/node_modules/kafkajs" ] || (cd "$work" && npm install --silent --no-audit --no-fund) || return
+        NODE_PATH=$work/node_modules on_new_cluster node "$here/first_calls.js"
         ;;
-    java) KAFKA_TIER=1 both_ways "$here/../java/kafka" source "$here/FirstCalls.java" ;;
+    franz-go | sarama)
+        GOPATH=$SUITES_DIR/go/path GOCACHE=$SUITES_DIR/go/cache GOFLAGS=-modcacherw \
+            go build -C "$here/../logins/go" -o "$SUITES_DIR/go/bootstrap" ./bootstrap &&
+            on_new_cluster "$SUITES_DIR/go/bootstrap" "$1"
+        ;;
+    rdkafka) build_rdkafka "$SUITES_DIR/bootstrap-rust" && on_new_cluster "$SUITES_DIR/bootstrap-rust/target/debug/first_calls" ;;
+    java) "$here/../java/kafka" fetch && KAFKA_TIER=1 on_new_cluster "$here/../java/kafka" source "$here/FirstCalls.java" ;;
+    connect)
+        # shellcheck disable=SC2016
+        "$here/../java/kafka" libs "$here/../connect/pom.xml" >/dev/null &&
+            on_new_cluster bash -c 'BROKER=$1 exec "$0"' "$here/../connect/run.sh"
+        ;;
     *) echo "there is no client $1" && return 1 ;;
     esac
 }
 
-failed=0
+passed=0 failed=0
 for name in "${clients[@]}"; do
-    began=$SECONDS
-    if client "$name"; then
-        echo "ok $name ($((SECONDS - began)) s)"
-    else
-        echo "FAILED $name"
-        failed=$((failed + 1))
-    fi
+    for mode in ${MODES:-open secure direct}; do
+        began=$SECONDS
+        if client "$name"; then
+            echo "ok $name, $mode ($((SECONDS - began)) s)"
+            passed=$((passed + 1))
+        else
+            echo "FAILED $name, $mode"
+            failed=$((failed + 1))
+        fi
+    done
 done
-echo "bootstrap: $((${#clients[@]} - failed)) passed, $failed failed"
+echo "bootstrap: $passed passed, $failed failed"
 [ "$failed" = 0 ]

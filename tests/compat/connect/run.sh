@@ -19,6 +19,10 @@ offset.storage.file.filename=$folder/offsets
 offset.flush.interval.ms=500
 listeners=http://127.0.0.1:0
 PROPERTIES
+# The login for a secure $BROKER.
+for prefix in ${CLIENT_PROPERTIES:+"" producer. consumer. admin.}; do
+    sed "s/^/$prefix/" "$CLIENT_PROPERTIES" >>"$folder/worker.properties"
+done
 cat >"$folder/source.properties" <<PROPERTIES
 name=$topic-source
 connector.class=org.apache.kafka.connect.file.FileStreamSourceConnector

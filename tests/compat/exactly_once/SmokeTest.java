@@ -14,6 +14,11 @@ public class SmokeTest {
         var generated = SmokeTestDriver.generate(servers, keys, records, duration);
         System.out.println("GENERATED");
         var verified = SmokeTestDriver.verify(servers, generated, records, true);
+        // Before it reads anything, the driver asks twice for the partitions' ends, and gives up if a transaction has
+        // ended in between. That is no fault while the applications still work.
+        for (int attempt = 0; attempt < 10 && verified.result().contains("is larger than topic endOffset"); attempt++) {
+            verified = SmokeTestDriver.verify(servers, generated, records, true);
+        }
         System.exit(verified.passed() ? 0 : 1);
     }
 }

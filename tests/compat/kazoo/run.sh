@@ -3,6 +3,7 @@
 # usage: run.sh FOLDER [pytest arguments]
 # kazoo's harness starts, stops and restarts three servers with `java ... QuorumPeerMain zoo.cfg`. The script `java` in
 # this folder replaces that command and starts the coordinator with the same zoo.cfg. Needs python3 with venv and pip.
+# Installs a KDC for the tests of Kerberos.
 # Environment: SUITES_DIR (folder for downloads, default: target/suites), QUICK=1 (omits the two files that repeat
 # other tests over gevent and eventlet, a third of the time).
 set -euo pipefail
@@ -13,8 +14,9 @@ COORDINATOR=$binaries/ottla-coordinator
 shift
 version=2.11.0
 work=$SUITES_DIR/kazoo
+. "$here/../kerberos/packages.sh"
 environment=$(venv kazoo "kazoo==$version" 'pyopenssl<24.3' pyjks pure-sasl gevent eventlet objgraph pytest pytest-timeout \
-    mock setuptools wheel)
+    pykerberos mock setuptools wheel)
 cd "$work"
 [ -f "kazoo-$version.tar.gz" ] || "$environment/bin/pip" download --quiet --no-deps --no-binary :all: "kazoo==$version"
 tar xzf "kazoo-$version.tar.gz"
@@ -26,7 +28,7 @@ patch_with_sed 's/^\( \{16\}while self.active_thread\):$/\1 == contender:/' kazo
 # runs at exactly that time.
 refused='sent = []; client.add_listener(lambda _: sent.append(client.exists_async(""))); client.start_async()'
 refused+='; wait(lambda: sent, timeout=60); sent[0].get(timeout=60)'
-patch_with_sed "/def test_invalid_sasl_auth(/,/client.start()/ s/client.start()/$refused/
+patch_with_sed "/def test_invalid_[a-z]*_auth(/,/client.start()/ s/client.start()/$refused/
     s/^import pytest$/&\nfrom kazoo.tests.util import wait/" kazoo/tests/test_sasl.py
 export COORDINATOR SERVERS_LOG=$work/servers.log PATH="$here:$PATH"
 # The version in our answer to `srvr`. With CI set, the tests compare it.
@@ -40,7 +42,8 @@ if [ $# = 0 ]; then
 fi
 # The harness logs thousands of lines to standard error. The stacks of a test that hangs go there too.
 status=0
-"$environment/bin/python" -m pytest -p no:cacheprovider --timeout 120 -o faulthandler_timeout=110 -o log_cli=false \
+PYTHONPATH=$top/tests/harness "$environment/bin/python" "$here/in_realm.py" \
+    "$environment/bin/python" -m pytest -p no:cacheprovider --timeout 120 -o faulthandler_timeout=110 -o log_cli=false \
     -o addopts= -W ignore -q -rfE --tb=short "$@" 2>"$work/harness.log" || status=$?
 if grep -aE 'panicked|ERROR' "$SERVERS_LOG"; then
     echo "the servers' log $SERVERS_LOG has errors"

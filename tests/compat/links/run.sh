@@ -28,15 +28,15 @@ equal=0 explained=0 refused=0
 link() { timeout 60 "$work/links/kafka-$1.sh" "${@:2}"; }
 real() { timeout 60 "$kafka" "$@"; }
 
-# Removes what differs between two calls anyway: numbers that change with time, log lines and stack traces of Java, and
-# the widths of columns (the real tools also count columns that they do not show).
+# Removes what differs between two calls anyway: numbers that change with time or with the broker that answers, log
+# lines and stack traces of Java, and the widths of columns (the real tools also count columns that they hide).
 shown() { # KIND of output
     sed -E -e '/^\[[0-9-]{10} [0-9:,]{12}\] (INFO|WARN|ERROR)/d' \
         -e '/^org\.apache\.kafka\.common\.errors\./d' -e '/^\tat /d' \
         -e 's/^((High|Low)Watermark|LeaderEpoch|MaxFollowerLag|MaxFollowerLagTimeMs):.*/\1: N/' \
         -e '/^\t?(Caused by: |Suppressed: |java\.util\.concurrent\.)/d' -e '/^ \(org\.apache\.kafka\.tools\./d' \
         -e 's/[0-9]+ ms ago/N ms ago/g' -e 's/\b1[78][0-9]{11}\b/TIME/g' -e 's/[ \t]+/ /g' -e 's/ $//' \
-        -e 's/^(__consumer_offsets:[0-9]+):[0-9]+$/\1:N/' \
+        -e 's/^(__consumer_offsets:[0-9]+):[0-9]+$/\1:N/' -e 's/^([0-9]+ [^ ]+) .* Observer$/\1 Observer/' \
         -e 's/([A-Z][A-Za-z]+ [0-9]+ TIME) [0-9]+/\1 N/' |
         if [ "$1" = unordered ]; then sort; else cat; fi
 }

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Follows docs/redpanda.md against a stand-in: an Ottla behind a proxy that offers only Redpanda's API versions and has a cluster ID of
+# Follows docs/migrate/redpanda.md against a stand-in: an Ottla behind a proxy that offers only Redpanda's API versions and has a cluster ID of
 # its form. The topic `_schemas` gets records as Redpanda writes them. Redpanda itself does not run here.
 # usage: run.sh FOLDER [24.3|2026]...
 # Needs python3 with venv.

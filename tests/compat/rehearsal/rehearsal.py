@@ -1,4 +1,4 @@
-"""The story of `run.sh`. The numbers are the steps of "Move to Ottla" in docs/mirror.md. Usage: rehearsal.py OTTLA CONNECT_JARS STREAMS_JARS"""
+"""The story of `run.sh`. The numbers are the steps of "Move to Ottla" in docs/migrate/mirror.md. Usage: rehearsal.py OTTLA CONNECT_JARS STREAMS_JARS"""
 
 import json
 import shutil
@@ -20,7 +20,7 @@ APPLICATIONS = {
     "connect": ["--producer --topic lines", "--consumer --topic counts --group connect-sink", "--operation read --group connect",
                 "--operation all --topic connect- --prefix"],
 }
-# Exactly those of "Rights" in docs/mirror.md.
+# Exactly those of "Permissions" in docs/migrate/mirror.md.
 MIRROR_RIGHTS = ["--operation read --operation write --operation describeconfigs --topic *", "--operation describe --group *",
                  "--operation describe --operation describeconfigs --cluster"]
 DENIED = ["TOPIC_AUTHORIZATION_FAILED"]

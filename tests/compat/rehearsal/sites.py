@@ -103,7 +103,7 @@ class Kafka(Site):
 
 
 class Ottla(Site):
-    """As "Secure a new cluster" in docs/security.md says, on free ports, and with the schema registry."""
+    """As "Secure a new cluster" in docs/operate/security.md says, on free ports, and with the schema registry."""
 
     def start(self):
         coordinator, peer, registry = self.ports

@@ -27,6 +27,13 @@ connection.request("GET", sys.argv[3])
 response = connection.getresponse()
 print(response.status, response.read().decode())
 """
+# Only a broker answers ListGroups.
+LIST_GROUPS = """
+import socket, struct, sys
+connection = socket.create_connection((sys.argv[1], int(sys.argv[2])), 20)
+connection.sendall(struct.pack(">ihhih", 10, 16, 0, 1, -1))
+sys.exit(not connection.recv(4))
+"""
 
 
 def check(condition, what):
@@ -162,6 +169,22 @@ def client_ports(base, near, far, named):
                 check(far.get(port, "/health").split() == ["200", "ok"], f"the other machine gets a bare /health on port {port}")
 
 
+def handovers(base, near, far, insecure):
+    """An open coordinator does not open the listener of a broker on its machine."""
+    print(f"Kafka clients at an open coordinator, the broker's insecure.listeners: {insecure or 'not set'}")
+    with Servers(base) as servers:
+        servers.coordinator(near, "CLIENT")
+        broker = servers.broker(near, insecure)
+
+        def reaches_broker(machine):
+            return machine.run(sys.executable, "-c", LIST_GROUPS, NEAR, CLIENT_PORT).returncode == 0
+
+        servers.until(lambda: reaches_broker(near), "the broker serves its own machine")
+        check(reaches_broker(far) == bool(insecure), f"the broker {'serves' if insecure else 'refuses'} the other machine")
+        if not insecure:
+            check_refusal_is_logged(broker, "PLAINTEXT")
+
+
 def peer_ports(base, near, far, insecure=None, key=None):
     """Members on two machines always start, and form an ensemble only with a key or an open peer port."""
     print(f"two members, insecure.listeners: {insecure or 'not set'}, peer.key: {'set' if key else 'not set'}")
@@ -214,6 +237,8 @@ def main():
             client_ports(base, near, far, {})
             client_ports(base, near, far, {"broker": "PLAINTEXT", "coordinator": "HTTP"})
             client_ports(base, near, far, {"broker": "HTTP,REGISTRY", "coordinator": "CLIENT"})
+            handovers(base, near, far, None)
+            handovers(base, near, far, "PLAINTEXT")
             peer_ports(base, near, far, insecure="PEER")
             peer_ports(base, near, far, key="the peer key of a test")
             peer_ports(base, near, far)

@@ -53,6 +53,9 @@ def check_templates():
     for values, cause in [({"broker": {}}, "broker"), ({"coordinators": {"replicas": 2}}, "replicas"),
                           ({"brokers": {"config": {"listeners": "PLAINTEXT://:9092"}}}, "remove listeners"),
                           ({"coordinators": {"config": {"auth.required": ""}}}, "remove auth.required"),
+                          ({"bucket": {"credentials": "environment"}}, "bucket.url is missing"),
+                          ({"bucket": {"url": "s3://b", "credentials": "container"}}, "needs bucket.endpoint"),
+                          ({"bucket": {"url": "s3://b", "endpoint": "amazon", "credentials": "environment"}}, "needs bucket.secret"),
                           ({"external": {"type": "NodePort", "sourceRanges": ["192.0.2.0/24"]}}, "sourceRanges")]:
         result = helm_template(values)
         check(f"{values} is refused", result.returncode != 0 and cause in result.stderr, result.stderr)
@@ -69,6 +72,10 @@ def check_templates():
     check("a backslash is escaped", r"(\\w+)" in config, config)
     port = small["Service", "broker-0-external"]["spec"]["ports"][0]["nodePort"]
     check("a broker advertises its node port", f"EXTERNAL://broker-0.kafka.example:{port}\n" in config, config)
+    bucket = {"url": "s3://b", "endpoint": "https://minio.example", "credentials": "environment", "secret": "keys"}
+    config = render({"bucket": bucket})["ConfigMap", "ottla-broker"]["data"]["broker-0.properties"]
+    check("a broker gets the bucket's server", "\nbucket.s3.endpoint=https://minio.example\n" in config, config)
+    check("the values of a release without buckets still work", render({"bucket": None}) == default)
     monitored = render({"monitoring": {"prometheusOperator": True, "dashboards": True}})
     check("the rule has the alerts",
           monitored["PrometheusRule", "ottla"]["spec"] == yaml.safe_load((DEPLOY / "monitoring/alerts.yml").read_text()))

@@ -9,10 +9,10 @@ import subprocess
 from servers import Failed
 
 from .accident import Accident, remove, replace, restore_coordinator
-from .ledger import COMPACTED, DELETED, INTERNAL, PLAIN, TRANSACTIONAL
+from .ledger import COMPACTED, DELETED, INTERNAL, PLAIN, TIERED, TRANSACTIONAL
 from .site import COORDINATOR, FOLDERS
 
-PARTITION = re.compile(rf"\b({'|'.join([PLAIN, COMPACTED, TRANSACTIONAL, DELETED, *INTERNAL])})-\d+")
+PARTITION = re.compile(rf"\b({'|'.join([PLAIN, COMPACTED, TRANSACTIONAL, DELETED, TIERED, *INTERNAL])})-\d+")
 # Without these capabilities root obeys the permissions of files.
 WITHOUT_PRIVILEGE = ["setpriv", *(f"--{kind}=-dac_override,-dac_read_search" for kind in ("bounding-set", "inh-caps"))]
 

@@ -5,8 +5,8 @@ import collections
 from servers import Failed
 
 PLAIN, COMPACTED, TRANSACTIONAL, DELETED = "plain", "compacted", "transactional", "deleted"
-MIRRORED, PROMOTED = "mirrored", "promoted"
-PARTITIONS = [(PLAIN, 0), (PLAIN, 1), (COMPACTED, 0), (TRANSACTIONAL, 0), (MIRRORED, 0), (PROMOTED, 0)]
+MIRRORED, PROMOTED, TIERED = "mirrored", "promoted", "tiered"
+PARTITIONS = [(PLAIN, 0), (PLAIN, 1), (COMPACTED, 0), (TRANSACTIONAL, 0), (MIRRORED, 0), (PROMOTED, 0), (TIERED, 0)]
 INTERNAL = ["__consumer_offsets", "__transaction_state"]
 
 Record = collections.namedtuple("Record", "key value")

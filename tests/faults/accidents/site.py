@@ -16,6 +16,7 @@ from servers import Failed, Process, until
 COORDINATOR = "coordinator"
 BROKERS = {"broker-1": 1, "broker-2": 2, "broker-3": 3}
 SERVERS = [COORDINATOR, *BROKERS]
+BUCKET = "bucket"
 # The folders of each server, below the site's data. One broker has two log directories.
 FOLDERS = {COORDINATOR: [COORDINATOR], "broker-1": ["broker-1"], "broker-2": ["broker-2"],
            "broker-3": ["broker-3a", "broker-3b"]}
@@ -28,6 +29,7 @@ BROKER_SETTINGS = {
     # Whatever would delete records gets its chance within a case.
     "log.retention.check.interval.ms": 400, "log.cleaner.backoff.ms": 400, "log.segment.delete.delay.ms": 100,
     "log.index.interval.bytes": 256, "log.cleaner.dedupe.buffer.size": 2 << 20, "log.journal.bytes": 2 << 20,
+    "remote.log.manager.task.interval.ms": 400, "bucket.delete.delay.ms": 400, "bucket.backup.password": "not a secret",
 }
 # More than a file system adds to a file by itself.
 RESERVED_BYTES_MIN = 128 << 10
@@ -65,7 +67,7 @@ class Site:
         if name == COORDINATOR:
             settings |= {"data.dir": folders, "listen": self.coordinators}
         else:
-            settings |= {**BROKER_SETTINGS, "node.id": BROKERS[name], "log.dirs": folders,
+            settings |= {**BROKER_SETTINGS, "node.id": BROKERS[name], "log.dirs": folders, "bucket.url": self.path(BUCKET),
                          "listeners": f"PLAINTEXT://127.0.0.1:{self.ports[name]}", "coordinator.connect": self.coordinators}
         with open(os.path.join(self.base, f"{name}.properties"), "w") as file:
             file.writelines(f"{key}={value}\n" for key, value in settings.items())

@@ -1,6 +1,6 @@
 """All pairs of target and accident."""
 
-from . import files, folders, znodes
+from . import files, folders, objects, znodes
 
 
 def pairs(templates):
@@ -8,7 +8,7 @@ def pairs(templates):
     found = {}
     for template in templates:
         instances = {}
-        for family in files, znodes, folders:
+        for family in files, znodes, folders, objects:
             for accident in family.accidents(template):
                 instances.setdefault(accident.pair, []).append(accident)
         for pair, accidents in instances.items():

@@ -2,6 +2,7 @@
 
 import contextlib
 import dataclasses
+import glob
 import os
 import random
 import shutil
@@ -16,9 +17,9 @@ from servers import Failed, power_cut, until
 
 from . import adoption
 from .clients import Clients
-from .ledger import COMPACTED, DELETED, PLAIN, TRANSACTIONAL, Ledger, Record, Unavailable
+from .ledger import COMPACTED, DELETED, PLAIN, TIERED, TRANSACTIONAL, Ledger, Record, Unavailable
 from .mirror import Source
-from .site import BROKERS, COORDINATOR, SERVERS, Site, copy, read_tree
+from .site import BROKERS, BUCKET, COORDINATOR, SERVERS, Site, copy, read_tree
 
 STOPS = ["clean", "kill", "power"]
 TIMEOUT_S = 90
@@ -28,6 +29,7 @@ CONFIGS = {
     COMPACTED: {**SMALL_SEGMENTS, "cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0.01", "delete.retention.ms": "1000"},
     TRANSACTIONAL: SMALL_SEGMENTS,
     DELETED: {},
+    TIERED: {**SMALL_SEGMENTS, "retention.ms": "-1", "remote.storage.enable": "true", "local.retention.bytes": "2500"},
 }
 KEYS = [f"name {number}".encode() for number in range(12)]
 # The first keys are deleted long enough before the stop for their tombstones to go, the others just before it.
@@ -147,6 +149,7 @@ def halt(site, template, disk):
 
 def first_run(site, clients, template, source):
     adoption.adopt(site)
+    os.mkdir(site.path(BUCKET))
     start(site)
     admin = clients.admin()
     until(lambda: len(admin.list_topics(timeout=TIMEOUT_S).brokers) == len(BROKERS), "all brokers are registered")
@@ -189,6 +192,7 @@ def second_run(site, clients, template, source):
     clients.transaction(producer, 2, "open")
     eventually(clients.check_records)
     eventually(clients.check_offsets)
+    until(lambda: len(glob.glob(site.path(f"broker-*/{TIERED}-0/evicted"))) == len(BROKERS), "records are only in the bucket")
     settle(site)
     eventually(clients.expect_whole)
     return producer
@@ -199,7 +203,9 @@ def settle(site):
     listings = []
 
     def is_settled():
-        listings.append(sorted(os.path.join(parent, name) for parent, _, names in os.walk(site.data) for name in names))
+        # The backup never rests.
+        folders = [(parent, names) for parent, _, names in os.walk(site.data) if not parent.endswith(("/tails", "/tree"))]
+        listings.append(sorted(os.path.join(parent, name) for parent, names in folders for name in names))
         return listings[-4:] == listings[-1:] * 4
 
     until(is_settled, "compaction has ended", pause_s=0.5)
@@ -212,6 +218,7 @@ def fill(clients, keys, deleted_keys, offset):
     for _ in range(2):
         for some_keys in keys[:4], keys[4:8], keys[8:]:
             clients.write(producer, [*clients.new_records((PLAIN, 0), 6), *clients.new_records((PLAIN, 1), 6),
+                                     *clients.new_records((TIERED, 0), 6),
                                      *(((COMPACTED, 0), Record(key, ledger.new_value())) for key in some_keys)])
     transactional = clients.transactional_producer()
     for end in "abort", "commit", "abort", "commit":

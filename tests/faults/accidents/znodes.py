@@ -7,7 +7,7 @@ from kazoo.exceptions import NodeExistsError
 
 from .accident import Accident
 from .files import without_numbers
-from .ledger import COMPACTED, INTERNAL, PLAIN, TRANSACTIONAL
+from .ledger import COMPACTED, INTERNAL, PLAIN, TIERED, TRANSACTIONAL
 from .site import BROKERS, COORDINATOR, read_tree
 
 # With a mistake in it, the address of a mirror's source would be that of a host outside of the test.
@@ -17,7 +17,7 @@ ADDRESSES = ["bootstrap"]
 def kind_of(path):
     """The name of a target. Only configs are told apart by topic, since each protects its records in another way."""
     if not path.startswith("/config/topics/"):
-        path = re.sub(rf"/({PLAIN}|{COMPACTED}|{TRANSACTIONAL})\b", "/TOPIC", path)
+        path = re.sub(rf"/({PLAIN}|{COMPACTED}|{TRANSACTIONAL}|{TIERED})\b", "/TOPIC", path)
         path = re.sub(rf"/({'|'.join(INTERNAL)})\b", "/INTERNAL", path)
     return "tree" + re.sub(r"[^\w/.-]", "", re.sub(r"/\d\b", "/N", without_numbers(path)))
 

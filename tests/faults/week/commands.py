@@ -17,15 +17,17 @@ HARMLESS = """
     groups describe, groups members, groups offsets, lag, why, transactions list, transactions describe,
     transactions describe-producers, transactions find-hanging, cluster describe, cluster status, cluster health,
     cluster log-dirs, cluster apis, mirror status, mirror check, mirror verify, mirror list, top, log, profiles,
-    sql, completions, man, kafka-links, help, version"""
+    bucket check, sql, roles list, login, logout, completions, man, kafka-links, help, version"""
 
 EXCUSED = {
-    "adopt, coordinator restore, coordinator new-ensemble": "works on stopped servers",
+    "adopt, bucket restore, coordinator restore, coordinator new-ensemble": "works on stopped servers",
     "coordinator import, schemas import, mirror create": "fills a cluster before it is in use",
     "coordinator set, coordinator create, coordinator delete": "accidents.py changes every kind of znode",
     "produce, bench": "is a client like those that work all week",
-    "users set, users delete, acls add, acls remove, tokens create, tokens renew, tokens expire":
+    "users set, users delete, acls add, acls remove, tokens create, tokens renew, tokens expire, "
+    "roles create, roles add, roles remove, roles set, roles delete":
         "needs a cluster with logins; each is one write to the tree, like `quotas set`",
+    "connectors": "changes Kafka Connect, which is a client of the cluster",
     "transactions abort": "needs a hanging transaction, which fails the week",
     "mirror recopy, mirror reverse, mirror delete": "discards or ends the copy that the week verifies",
 }

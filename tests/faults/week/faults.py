@@ -317,3 +317,13 @@ def hung_coordinator(site, chance):
     with site.claim(busiest) as [member], a_leader(site, chance) as [broker]:
         with slow_syncs(site, member, 3600), killed(site, broker):
             yield
+
+
+@fault()
+def bucket_down(site, chance):
+    """the bucket is unreachable, and a broker is killed"""
+    with a_leader(site, chance) as [broker]:
+        os.rename(site.bucket, f"{site.bucket}-away")
+        with killed(site, broker):
+            yield
+        os.rename(f"{site.bucket}-away", site.bucket)

@@ -310,3 +310,31 @@ def tend_mirror(site, _name, chance):
     site.insist("mirror", "alter", MIRROR, "--throttle", f"{chance.randrange(10, 100)}MB")
     site.insist("mirror", "resume", MIRROR, unless="not paused")
     yield
+
+
+@operation("bucket status", "bucket verify", "bucket restore-topic", occupies="bucket")
+def tier(site, name, _chance):
+    """A topic is tiered and copied from the bucket. Then tiering is switched off without loss."""
+    def is_stored(state):
+        tiers = (site.ottla("bucket", "status") or [{"topics": {}}])[0]["topics"].get(name, {})
+        return tiers.get("partitions") == 1 and tiers["evicted_partitions"] == (state == "evicted")
+
+    def use_bucket(*words, unless=None):
+        site.insist("bucket", *words, "--bucket", site.bucket, unless=unless)
+
+    writer, copy = busy_topic(site, name, 1), f"{name}-copy"
+    site.insist("configs", "set", "topic", name, "remote.storage.enable=true", "local.retention.ms=1000", "segment.ms=1000")
+    site.until(lambda: is_stored("evicted"), "records are only in the bucket")
+    yield
+    use_bucket("restore-topic", name, "--as", copy, unless=lambda: site.has_znode(f"/brokers/topics/{copy}"))
+    use_bucket("verify")
+    writer.until_written(2)
+    yield
+    original, copied = read(site, name), read(site, copy)
+    expect((place for place, value in copied.items() if original.get(place) != value), "the copy differs")
+    expect([copy] * (not copied), "the copy is empty")
+    use_bucket("verify", "--deep")
+    site.insist("configs", "set", "topic", name, "remote.storage.enable=false", "remote.log.download.on.disable=true")
+    site.until(lambda: is_stored("local"), "all records are on the disks again")
+    conclude(writer)
+    purge(site, copy)

@@ -27,7 +27,9 @@ SETTINGS = [
     "share.coordinator.state.topic.num.partitions=3", "group.initial.rebalance.delay.ms=0",
     "group.share.min.heartbeat.interval.ms=1000", "group.share.heartbeat.interval.ms=1000",
     "group.share.min.record.lock.duration.ms=5000", "group.share.record.lock.duration.ms=5000",
-    "group.share.delivery.count.limit=10"]
+    "group.share.delivery.count.limit=10",
+    "remote.log.manager.task.interval.ms=1000", "bucket.delete.delay.ms=30000", f"bucket.object.bytes={1 << 20}",
+    f"bucket.cache.bytes={16 << 20}"]
 
 
 class Server(Process):
@@ -45,7 +47,7 @@ class Server(Process):
         self.data, self.should_run = os.path.join(folder, "data"), False
         self.program = [*(isolation.as_user(self.number) if site.is_isolated else []),
                         f"{site.binaries}/ottla-{kind}", "serve", "--id", str(node), "--dir", self.data]
-        super().__init__(f"{kind} {node}", None, folder, open(f"{folder}.log", "ab"))
+        super().__init__(f"{kind} {node}", None, folder, open(f"{folder}.log", "ab"), umask=0)
 
     def configure(self, settings):
         with open(f"{self.folder}.properties", "w") as file:
@@ -92,6 +94,10 @@ class Site:
         self.is_abandoned, self.source, self.thread = False, None, threading.local()
         # Lets the operations of an episode begin.
         self.fault_begins = threading.Event()
+        # Each server may be another user.
+        self.bucket = os.path.join(base, "bucket")
+        os.mkdir(self.bucket)
+        os.chmod(self.bucket, 0o777)
         self.members = {node: Server(self, "coordinator", node) for node in (1, 2, 3)}
         self.brokers = {node: Server(self, "broker", node) for node in BROKERS}
         for member in self.members.values():
@@ -106,7 +112,7 @@ class Site:
     def configure_broker(self, broker):
         """Names the coordinators of this moment. A restart keeps them, however outdated they are."""
         registry = [f"schema.registry.listen=127.0.0.1:{broker.second_port}"] * (broker.node in BROKERS)
-        broker.configure([*SETTINGS, *registry, f"listeners=PLAINTEXT://{broker.address}",
+        broker.configure([*SETTINGS, *registry, f"listeners=PLAINTEXT://{broker.address}", f"bucket.url={self.bucket}",
                           f"coordinator.connect={self.coordinators()}"])
 
     def servers(self):
@@ -195,7 +201,9 @@ class Site:
         self.note(f"ottla {' '.join(words)}: {'ok' if status == 0 else self.thread.said}")
         if status == 2 or "panicked" in self.thread.said:
             raise Failed(f"`ottla {' '.join(words)}` says: {self.thread.said}")
-        return [json.loads(line) for line in done.stdout.splitlines() if line.startswith("{")] if status == 0 else None
+        # That command also answers when it has found a problem, as it does during most faults.
+        has_answered = status == 0 or (status == 1 and words[:2] == ["bucket", "status"])
+        return [json.loads(line) for line in done.stdout.splitlines() if line.startswith("{")] if has_answered else None
 
     def insist(self, *words, unless=None, at=None):
         """Repeats a command until it succeeds. A failed attempt may have had its effect, so that the next ones fail as

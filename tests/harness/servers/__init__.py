@@ -9,6 +9,7 @@ package on its path.
     mirrors     a Kafka and an Ottla cluster, and a mirror between them
     load        the load generator of the fault tests
     registry    a client of the schema registry
+    realm       a Kerberos realm with a real KDC
     power_cut   disks that lose what was not synced
     isolation   a private loopback interface on which servers can be cut off, and folders in memory
     ports       free ports

@@ -149,7 +149,8 @@ class Cluster:
         """Waits until all brokers are registered and all replicas in sync. Returns how long that took."""
         self.harmed.clear()
         try:
-            return until(lambda: self.are_registered(3) and self.is_whole(), "every replica is in sync")
+            # A broker whose disk fails again and again waits up to 96 s before it rejoins.
+            return until(lambda: self.are_registered(3) and self.is_whole(), "every replica is in sync", timeout_s=180)
         except Failed as failed:
             raise Failed(f"{failed}; {self.ended()}") from None
 

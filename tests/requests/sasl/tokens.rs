@@ -119,3 +119,16 @@ async fn a_user_can_hold_only_so_many_tokens() {
     assert_eq!(bob.send(&Create::default()).await.unwrap().error_code, 0);
     brokers.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_configs_set_the_lifetimes_of_a_token() {
+    let lifetimes = [
+        ("delegation.token.expiry.time.ms", "70000"),
+        ("delegation.token.max.lifetime.ms", "90000"),
+    ];
+    let brokers = start(1, &lifetimes).await;
+    let token = as_user(&brokers, "alice").await.send(&Create::default()).await.unwrap();
+    let ends = [token.expiry_timestamp_ms, token.max_timestamp_ms];
+    assert_eq!(ends.map(|at_ms| at_ms - token.issue_timestamp_ms), [70_000, 90_000]);
+    brokers.stop().await;
+}

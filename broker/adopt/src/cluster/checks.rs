@@ -1,5 +1,6 @@
 //! Makes the metadata of one product fit the other, and says what does not.
 
+use ottla_common::acl::Permission;
 use ottla_common::cluster_tree::{ConfigKind, DEFAULT_ENTITY, TreePath};
 use ottla_common::scram::{ScramCredential, ScramMechanism};
 use ottla_common::types::SHARE_GROUP_STATE;
@@ -45,6 +46,12 @@ const SHARE_GROUPS_OFF: &str = "the cluster has state of share groups, but share
 impl Cluster {
     pub(crate) fn fit_to_ottla(&mut self, findings: &mut Findings) {
         self.refuse_reassignments(findings);
+        findings.warning_of(
+            "these ACLs name groups or roles",
+            &self.acls_of_memberships(),
+            "Those of a group apply once sasl.oauthbearer.groups.claim.names is set, and those of \
+             a role once you create it. Until then, such a Deny forbids nothing",
+        );
         let is_sharing = self.features.get(SHARE_VERSION).is_some_and(|level| *level > 0);
         if self.topics.contains_key(SHARE_GROUP_STATE) && !is_sharing {
             findings.warning(SHARE_GROUPS_OFF);
@@ -98,6 +105,12 @@ impl Cluster {
 
     pub(crate) fn fit_to_kafka(&mut self, findings: &mut Findings) {
         self.refuse_reassignments(findings);
+        findings.warning_of(
+            "Kafka's authorizer ignores these ACLs of groups and roles",
+            &self.acls_of_memberships(),
+            "There, such an Allow gives no right, and such a Deny forbids nothing. Give their \
+             users ACLs of their own before clients reach Kafka",
+        );
         let (mut dropped, mut delaying) = (Vec::new(), Vec::new());
         for (path, configs) in &mut self.configs {
             let Some(TreePath::Config { kind, name }) = TreePath::parse(path) else { continue };
@@ -160,6 +173,15 @@ impl Cluster {
                 findings.problem_of(&what, &names, advice);
             }
         }
+    }
+
+    /// The ACLs for groups and roles. Denials come first, since a finding names only a few.
+    fn acls_of_memberships(&self) -> Vec<String> {
+        let mut acls = Vec::from_iter(self.acls.iter().filter(|acl| {
+            ["Group:", "Role:"].iter().any(|kind| acl.entry.principal.starts_with(kind))
+        }));
+        acls.sort_by_key(|acl| acl.entry.permission != Permission::Deny);
+        acls.iter().map(ToString::to_string).collect()
     }
 
     fn refuse_reassignments(&self, findings: &mut Findings) {

@@ -251,5 +251,6 @@ fn token(reader: &mut Reader) -> anyhow::Result<DelegationToken> {
         max_at_ms: reader.i64()?,
         expires_at_ms: reader.i64()?,
         id: text(reader)?,
+        has_no_groups: false,
     })
 }

@@ -109,3 +109,23 @@ fn users_that_an_old_kraft_cannot_hold_get_another_login_first() {
     assert_eq!(problems(&with_password, 11), "");
     assert_eq!(problems(&configured(user, &[quota]), 7), "");
 }
+
+#[test]
+fn acls_of_groups_and_roles_are_named_in_both_directions() {
+    let mut cluster = full_cluster();
+    let denial = cluster.acls.first().unwrap().clone();
+    for principal in ["Group:temps", "Role:guests"] {
+        let mut acl = denial.clone();
+        acl.entry.principal = principal.to_owned();
+        cluster.acls.insert(acl);
+    }
+    for fit in [Cluster::fit_to_ottla, Cluster::fit_to_kafka] {
+        let mut findings = Findings::default();
+        fit(&mut cluster.clone(), &mut findings);
+        let warnings = findings.warnings.concat();
+        for part in ["Deny Group:temps", "Deny Role:guests", "Deny forbids nothing"] {
+            assert!(warnings.contains(part), "{warnings}");
+        }
+        assert!(!warnings.contains("User:bob"), "{warnings}");
+    }
+}

@@ -27,6 +27,14 @@ impl ClassicGroupRecord {
         Self { key: GroupMetadataKey { group: group_id.into() }, value }
     }
 
+    /// Of a group that no member has joined yet.
+    pub(crate) fn of_new_group(group_id: &str, now_ms: i64) -> Self {
+        let (protocol, leader, current_state_timestamp) = (None, None, now_ms);
+        let value =
+            GroupMetadataValue { protocol, leader, current_state_timestamp, ..Default::default() };
+        Self::new(group_id, Some(value))
+    }
+
     /// Decodes a record. `None` if it is of another type.
     ///
     /// # Errors

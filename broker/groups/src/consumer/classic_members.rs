@@ -102,7 +102,8 @@ impl ConsumerGroup {
         Ok(ConsumerDecision::new(response, records, timers))
     }
 
-    fn find_classic<'a>(
+    /// The member that a JoinGroup is for, if the group admits it.
+    pub(crate) fn find_classic<'a>(
         &'a self,
         request: &JoinGroupRequest,
         is_new_id: bool,
@@ -111,7 +112,8 @@ impl ConsumerGroup {
         let id = &request.member_id;
         let stored = self.members.get(id);
         let is_full = stored.is_none() && self.members.len() >= context.settings.size_max;
-        if !self.supports_classic(request) {
+        let may_mix = context.settings.may_upgrade || context.settings.may_downgrade;
+        if !may_mix || !self.supports_classic(request) {
             return Err(ErrorCode::InconsistentGroupProtocol);
         }
         let Some(instance_id) = &request.group_instance_id else {
@@ -164,7 +166,8 @@ impl ConsumerGroup {
             return Err(ErrorCode::InconsistentGroupProtocol);
         }
         // A member that still has to revoke partitions gets its assignment first, to do that.
-        if self.epochs.group > member.progress.epoch
+        // While new targets are only due, joining again would not bring it any further.
+        if self.epochs.assignment > member.progress.epoch
             && member.progress.state != MemberState::UnrevokedPartitions
         {
             return Err(ErrorCode::RebalanceInProgress);

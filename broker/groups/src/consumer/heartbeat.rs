@@ -42,7 +42,7 @@ pub struct HeartbeatResult {
 }
 
 /// The member that has sent a request.
-pub(super) type FoundConsumer<'a> = RequestMember<'a, ConsumerMember>;
+pub(crate) type FoundConsumer<'a> = RequestMember<'a, ConsumerMember>;
 
 /// The consequences of a member's subscription.
 struct Subscribed {

@@ -16,14 +16,36 @@ use super::{ConsumerDecision, ConsumerGroup, ConsumerGroupSettings, member_timer
 use crate::assignors::Assignment;
 use crate::classic::{ClassicGroup, ClassicGroupRecord, ClassicMember};
 use crate::consumer_protocol::{
-    CONSUMER_PROTOCOL, read_assignment, read_subscription, write_assignment,
+    CONSUMER_PROTOCOL, has_user_data, read_assignment, read_subscription, write_assignment,
 };
 use crate::membership::progress::{OwnedPartitions, Progress};
 use ottla_machine::TimerChange;
 
-/// Whether a classic group with members may become a consumer group.
-pub(crate) fn may_upgrade(group: &ClassicGroup, settings: &ConsumerGroupSettings) -> bool {
-    settings.may_upgrade && group.is_of_consumers() && group.size() <= settings.size_max
+/// librdkafka's assignor of this name puts data into the assignments, but works without it.
+const COOPERATIVE_STICKY: &str = "cooperative-sticky";
+
+/// Why a classic group with members may not become a consumer group, in Kafka's words.
+pub(crate) fn obstacle(
+    group: &ClassicGroup,
+    settings: &ConsumerGroupSettings,
+) -> Option<&'static str> {
+    if !settings.may_upgrade {
+        Some("online upgrade is disabled.")
+    } else if !group.is_of_consumers() {
+        Some("the group does not use the consumer embedded protocol.")
+    } else if group.size() > settings.size_max {
+        Some("the group size exceeds the consumer group maximum size.")
+    } else if group.protocol() != Some(COOPERATIVE_STICKY)
+        && group.members().any(|member| has_user_data(&member.assignment))
+    {
+        // The broker's assignments would lack that data.
+        Some(
+            "an unsupported custom assignor is in use. Please refer to the documentation or switch \
+             to a default assignor before re-attempting the upgrade.",
+        )
+    } else {
+        None
+    }
 }
 
 /// The records of a consumer group that takes over the members and assignments of a classic one.

@@ -10,6 +10,7 @@ use ottla_protocol::messages::consumer_group_describe::response;
 use ottla_protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
 use ottla_protocol::wire::KafkaString;
 
+use super::member::ConsumerMember;
 use super::overlay::Overlay;
 use super::target::preferred_assignor;
 use super::{ConsumerGroup, ConsumerGroupSettings};
@@ -121,7 +122,7 @@ impl ConsumerGroup {
             client_host: member.client_host.clone(),
             subscribed_topic_names: member.topic_names.iter().cloned().collect(),
             subscribed_topic_regex: Some(member.topic_regex.clone()),
-            assignment: named(&member.assignment(), image),
+            assignment: named(&held(member), image),
             target_assignment: named(self.target(&member.id).unwrap_or(&nothing), image),
             // 0 for the classic protocol, 1 for the consumer protocol.
             member_type: i8::from(member.classic.is_none()),
@@ -137,6 +138,15 @@ impl ConsumerGroup {
             ..response::DescribedGroup::default()
         }
     }
+}
+
+/// The partitions of a member, with those that it has not revoked yet.
+fn held(member: &ConsumerMember) -> Assignment {
+    let mut held = Assignment::new();
+    for (topic, partition) in member.progress.held() {
+        held.entry(*topic).or_default().insert(partition);
+    }
+    held
 }
 
 /// An assignment with the names of its topics. Leaves out deleted topics.

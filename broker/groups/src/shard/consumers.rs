@@ -121,7 +121,7 @@ impl GroupShard {
             settings.assignment_interval_ms =
                 dynamic.at(image).config.groups.consumer.assignment_interval_ms;
         }
-        settings.apply(&image.group_overrides(group_id));
+        settings.apply(&self.overrides(group_id, image));
         settings
     }
 

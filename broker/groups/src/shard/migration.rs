@@ -26,7 +26,7 @@ use crate::classic::{
 };
 use crate::consumer::classic_members::{JoinResult, SyncResult};
 use crate::consumer::heartbeat::HeartbeatResult;
-use crate::consumer::migration::{Downgrade, may_upgrade, upgrade};
+use crate::consumer::migration::{Downgrade, obstacle, upgrade};
 use crate::consumer::{ConsumerContext, ConsumerDecision, ConsumerGroup};
 use crate::consumer_protocol::CONSUMER_PROTOCOL;
 use crate::decision::{GroupClient, GroupError, GroupResponse};
@@ -59,13 +59,17 @@ impl GroupShard {
         }
         match found {
             Some(Group::Classic(classic)) if !classic.is_empty() => {
-                if !may_upgrade(classic, context.settings) {
-                    return Err(not_found(id, "consumer", found));
-                }
-                upgraded = upgrade(classic, context.image).map_err(|error| {
-                    let message = format!("Cannot upgrade classic group {id}: {error}.");
+                let refusal = |why: &str| {
+                    let message = format!(
+                        "Cannot upgrade classic group {id} to consumer group because {why}"
+                    );
                     GroupError::new(ErrorCode::GroupIdNotFound, message)
-                })?;
+                };
+                if let Some(why) = obstacle(classic, context.settings) {
+                    return Err(refusal(why));
+                }
+                upgraded = upgrade(classic, context.image)
+                    .map_err(|_| refusal("the embedded consumer protocol is malformed."))?;
                 upgraded.iter().for_each(|record| group.replay(record));
             }
             None if self.groups.len() >= GROUPS_PER_SHARD_MAX => {
@@ -75,14 +79,10 @@ impl GroupShard {
         }
         let decision = group.heartbeat(request, client, context)?;
         if let Some(Group::Classic(classic)) = self.groups.get_mut(id.as_str()) {
-            // A group that only has offsets was never written, and needs no tombstone.
-            let has_record = classic.protocol_type().is_some();
             let (now, image) = (context.now, context.image);
             let classic_context = ClassicContext { now, image, settings: &self.settings };
             carry_out(id, classic.upgrade(&classic_context), turn);
-            if has_record {
-                write(&ClassicGroupRecord::new(id, None).into(), turn);
-            }
+            write(&ClassicGroupRecord::new(id, None).into(), turn);
         }
         if !upgraded.is_empty() {
             tracing::info!(group = %id, "upgraded a classic group to the consumer protocol");
@@ -109,14 +109,14 @@ impl GroupShard {
     }
 
     /// # Errors
-    /// The error, and the member id that goes with it.
+    /// The error, and the member id that goes with it: none, unless the client has to use it.
     fn try_join_consumers(
         &mut self,
         join: &JoinRequest,
         turn: &mut GroupTurn,
     ) -> Result<JoinResult, (KafkaString, ErrorCode)> {
         let request = &join.request;
-        let refuse = |error| (request.member_id.clone(), error);
+        let refuse = |error| (KafkaString::default(), error);
         if !join.is_within_limits() {
             return Err(refuse(ErrorCode::InvalidRequest));
         }
@@ -135,19 +135,33 @@ impl GroupShard {
         let Some(Group::Consumer(group)) = self.groups.get_mut(request.group_id.as_str()) else {
             return Err(refuse(ErrorCode::UnknownMemberId));
         };
-        let decision = group.join_classic(request, is_new, &join.client, &context);
-        let decision = decision.map_err(|error| match error {
-            ErrorCode::GroupMaxSizeReached => (KafkaString::default(), error),
-            error => refuse(error),
-        })?;
         let is_dynamic = request.group_instance_id.is_none();
-        // Drops the decision: the member is added when it joins again with this id (KIP-394).
         if is_new && is_dynamic && join.version >= MEMBER_ID_REQUIRED_FROM {
+            // The member is added when it joins again with this id (KIP-394).
+            group.find_classic(request, is_new, &context).map_err(refuse)?;
             return Err((request.member_id.clone(), ErrorCode::MemberIdRequired));
         }
+        let decision =
+            group.join_classic(request, is_new, &join.client, &context).map_err(refuse)?;
         group.topics_checked(&decision);
         group.rejoined(&request.member_id);
-        Ok(carry_out(&request.group_id, decision, turn))
+        // A static member may take the place of the last one of the consumer protocol.
+        let replaced =
+            request.group_instance_id.as_ref().and_then(|id| group.roster().holder_of(id));
+        let is_last = replaced.is_some_and(|replaced| {
+            let mut others = group.members().filter(|member| member.id != replaced.id);
+            replaced.classic.is_none() && others.all(|member| member.classic.is_some())
+        });
+        let classic_only = (settings.may_downgrade && is_last).then(|| {
+            let mut next = group.clone();
+            decision.records.iter().for_each(|record| next.replay(record));
+            next
+        });
+        let result = carry_out(&request.group_id, decision, turn);
+        if let Some(group) = classic_only {
+            downgrade(&group, &[], turn);
+        }
+        Ok(result)
     }
 
     /// Handles a SyncGroup to a consumer group.
@@ -197,7 +211,7 @@ impl GroupShard {
         let result = carry_out(&request.group_id, decision, turn);
         if is_classic {
             // The last member of the consumer protocol has joined again with the classic one.
-            self.downgrade(&request.group_id, &[], turn);
+            downgrade(group, &[], turn);
             return Err(ErrorCode::RebalanceInProgress);
         }
         result
@@ -240,7 +254,7 @@ impl GroupShard {
         let settings = self.consumer_settings(group_id, &image);
         let Some(Group::Consumer(group)) = self.groups.get(group_id) else { return };
         if settings.may_downgrade && group.is_classic_without(leaving) {
-            return self.downgrade(group_id, leaving, turn);
+            return downgrade(group, leaving, turn);
         }
         let context = ConsumerContext { now: turn.now(), image: &image, settings: &settings };
         // Each decision follows from the records of the one before it.
@@ -252,26 +266,26 @@ impl GroupShard {
             }
         }
     }
+}
 
-    fn downgrade(&self, group_id: &str, leaving: &[KafkaString], turn: &mut GroupTurn) {
-        let Some(Group::Consumer(group)) = self.groups.get(group_id) else { return };
-        let image = turn.image().clone();
-        match group.downgrade(leaving, turn.now().wall_time_ms, &image) {
-            Ok(Downgrade { consumer_group, classic_group }) => {
-                tracing::info!(group = group_id, "downgraded a group to the classic protocol");
-                carry_out(group_id, consumer_group, turn);
-                write(&classic_group.into(), turn);
-                let id: Arc<str> = group_id.into();
-                // The classic group exists only after the replay, so a timer starts its rebalance.
-                turn.set_timer_in(GroupTimer::Classic(id, ClassicTimer::Rebalance), 0);
-            }
-            Err(error) => {
-                tracing::error!(
-                    group = group_id,
-                    %error,
-                    "cannot downgrade a group to the classic protocol: its record does not encode"
-                );
-            }
+fn downgrade(group: &ConsumerGroup, leaving: &[KafkaString], turn: &mut GroupTurn) {
+    let group_id = group.id().as_str();
+    let image = turn.image().clone();
+    match group.downgrade(leaving, turn.now().wall_time_ms, &image) {
+        Ok(Downgrade { consumer_group, classic_group }) => {
+            tracing::info!(group = group_id, "downgraded a group to the classic protocol");
+            carry_out(group_id, consumer_group, turn);
+            write(&classic_group.into(), turn);
+            let id: Arc<str> = group_id.into();
+            // The classic group exists only after the replay, so a timer starts its rebalance.
+            turn.set_timer_in(GroupTimer::Classic(id, ClassicTimer::Rebalance), 0);
+        }
+        Err(error) => {
+            tracing::error!(
+                group = group_id,
+                %error,
+                "cannot downgrade a group to the classic protocol: its record does not encode"
+            );
         }
     }
 }

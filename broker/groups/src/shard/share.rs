@@ -139,7 +139,7 @@ impl GroupShard {
 
     /// The settings of one group: its own configs first, then the broker's.
     pub(super) fn share_settings(&self, id: &str, image: &MetadataImage) -> ShareGroupsConfig {
-        let overrides = image.group_overrides(id);
+        let overrides = self.overrides(id, image);
         match &self.dynamic {
             Some(dynamic) => dynamic.at(image).config.groups.share.with(&overrides),
             None => ShareGroupsConfig::default().with(&overrides),

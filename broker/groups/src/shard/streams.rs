@@ -77,7 +77,7 @@ impl GroupShard {
 
     /// The settings of one group: its own configs first, then the broker's.
     pub(super) fn streams_settings(&self, id: &str, image: &MetadataImage) -> StreamsGroupsConfig {
-        let overrides = image.group_overrides(id);
+        let overrides = self.overrides(id, image);
         match &self.dynamic {
             Some(dynamic) => dynamic.at(image).config.groups.streams.with(&overrides),
             None => StreamsGroupsConfig::default().with(&overrides),

@@ -101,14 +101,19 @@ impl ShareGroup {
             lacking.clear();
         }
         let mut epoch = self.epochs.group;
+        let has_new_topics = hash != self.epochs.metadata_hash;
+        // Targets that are still to be made will cover new topics, so these need no further epoch.
         if found.member.metadata.topic_names != next.metadata.topic_names
-            || hash != self.epochs.metadata_hash
+            || has_new_topics && self.epochs.assignment >= epoch
             || !lacking.is_empty()
         {
             epoch = self.epochs.next();
+        }
+        if epoch != self.epochs.group || has_new_topics {
             builder.epoch(epoch, hash);
         }
-        let (goal_epoch, mut target) = self.assign_if_due(&next, epoch, context, &mut builder);
+        let (goal_epoch, mut target) =
+            self.assign_if_due(&next, epoch, is_waiting, context, &mut builder);
         let wanted = self.topics_of(&next, context.image);
         target.retain(|topic, _| wanted.contains(topic));
         let goal = Goal { epoch: goal_epoch, target: &target, owned: Some(&nothing) };
@@ -159,17 +164,24 @@ impl ShareGroup {
     }
 
     /// Makes new targets if the group in `epoch` needs them and the assignment interval is over.
-    /// Returns the epoch of the targets, and that of `member`.
+    /// Returns the epoch of the targets, and that of `member`. `is_waiting`: some partitions have
+    /// no state yet.
     fn assign_if_due(
         &self,
         member: &ShareMember,
         epoch: i32,
+        is_waiting: bool,
         context: &ShareContext<'_>,
         builder: &mut ShareRecords,
     ) -> (i32, Assignment) {
         let (now_ms, nothing) = (context.now.wall_time_ms, Assignment::new());
         let previous = |id: &str| self.members.target(id).unwrap_or(&nothing);
-        let interval_ms = context.settings.membership.assignment_interval_ms;
+        // An assignment of nothing must not delay the first real one.
+        let is_idle = self.members.values().all(|it| previous(&it.id).is_empty());
+        let interval_ms = match is_idle && !is_waiting {
+            true => 0,
+            false => context.settings.membership.assignment_interval_ms,
+        };
         if !self.epochs.is_assignment_due(epoch, now_ms, interval_ms) {
             return (self.epochs.assignment, previous(&member.id).clone());
         }
@@ -182,8 +194,6 @@ impl ShareGroup {
             assigned: previous(&member.id),
         });
         let targets = assignor::assign(&subscribers.collect::<Vec<_>>(), self.initialized());
-        // An assignment of nothing must not delay the first real one.
-        let assigned_at_ms = if targets.iter().all(Assignment::is_empty) { 0 } else { now_ms };
         let mut own = Assignment::new();
         for (other, target) in members.iter().zip(targets) {
             if self.members.target(&other.id) != Some(&target) {
@@ -193,7 +203,7 @@ impl ShareGroup {
                 own = target;
             }
         }
-        builder.assignment_epoch(epoch, assigned_at_ms);
+        builder.assignment_epoch(epoch, now_ms);
         (epoch, own)
     }
 }

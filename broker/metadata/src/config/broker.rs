@@ -9,6 +9,7 @@ use ottla_common::cluster_tree::Endpoint;
 use ottla_common::config::{ConfigError, Settings, Source, providers};
 use ottla_common::types::BrokerId;
 
+use super::cordon::{CORDON_KEY, Cordon};
 use super::keys::{self, Value};
 use super::listeners::{self, OwnListenerLimits};
 use super::typed_values::TypedValues;
@@ -16,8 +17,10 @@ use super::{BrokerLayers, Overrides, relations};
 
 mod access;
 mod authorization;
+mod bucket;
 mod check;
 mod groups;
+mod kerberos;
 mod logins;
 mod membership;
 mod nearest;
@@ -32,7 +35,9 @@ mod variables;
 
 pub use access::AccessConfig;
 pub use authorization::AuthorizationConfig;
+pub use bucket::{BucketConfig, CredentialSource, S3Config};
 pub use groups::{ConsumerGroupsConfig, GroupsConfig, StreamsGroupsConfig};
+pub use kerberos::KerberosConfig;
 pub use membership::MembershipConfig;
 pub use registry::RegistryConfig;
 pub use sasl::{
@@ -72,10 +77,13 @@ pub struct BrokerConfig {
     /// By the names of the listeners that use TLS.
     pub tls: BTreeMap<String, TlsConfig>,
     pub sasl: SaslConfig,
-    /// `log.dirs`, or else `log.dir`.
+    /// `log.dirs`, or else `log.dir`, as absolute paths.
     pub log_dirs: Vec<PathBuf>,
+    /// `cordoned.log.dirs`.
+    pub cordon: Cordon,
     pub http_listen: Option<String>,
     pub registry: RegistryConfig,
+    pub bucket: BucketConfig,
     pub coordinator: CoordinatorConfig,
     pub access: AccessConfig,
     pub network: NetworkConfig,
@@ -366,7 +374,9 @@ impl BrokerConfig {
             advertised_listeners: advertised,
             http_listen: read.optional("http.listen"),
             registry,
+            bucket: BucketConfig::read(&read),
             log_dirs: read.checked(check::log_dirs(&read)),
+            cordon: Cordon::resolved(read.list(CORDON_KEY)),
             coordinator: read.coordinator(),
             access: AccessConfig::read(&read),
             network: read.network(),

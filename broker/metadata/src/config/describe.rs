@@ -88,6 +88,10 @@ pub fn describe_group(group: &Overrides, layers: &BrokerLayers<'_>) -> Vec<Confi
         let value = group.get(key.name).cloned().or_else(|| broker_value(&broker_name, layers));
         let value = value.or_else(|| key.default.map(str::to_owned));
         synonyms.extend(synonym_values(&broker_name, layers));
+        if keys::broker_key(&broker_name).is_none() {
+            let (name, value) = (key.name.to_owned(), key.default.map(str::to_owned));
+            synonyms.push(Synonym { name, value, source: ConfigSource::Default });
+        }
         writable_entry(key, value, synonyms)
     });
     entries.collect()
@@ -116,11 +120,15 @@ pub fn describe_all_brokers(layers: &BrokerLayers<'_>) -> Vec<ConfigEntry> {
     entries.collect()
 }
 
+/// Whether to hide the value of a broker config. An unknown key may hold a secret.
+pub fn may_be_secret(name: &str) -> bool {
+    keys::broker_key(name).or_else(|| keys::listener_key(name)).is_none_or(ConfigKey::is_sensitive)
+}
+
 fn describe_broker_key(name: &str, value: Option<String>, synonyms: Vec<Synonym>) -> ConfigEntry {
     let exact = keys::broker_key(name);
     let key = exact.or_else(|| keys::listener_key(name));
-    // An unknown key may hold a secret.
-    let sensitive = key.is_none_or(ConfigKey::is_sensitive);
+    let sensitive = may_be_secret(name);
     ConfigEntry {
         name: name.to_owned(),
         value: value.filter(|_| !sensitive),

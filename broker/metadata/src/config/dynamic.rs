@@ -9,13 +9,16 @@ use ottla_protocol::wire::STRING_SIZE_MAX;
 
 use super::broker::parse_ip_overrides;
 use super::client_metrics;
+use super::group_bounds::check_group;
 use super::keys::{self, ConfigKey, ConfigType, Origin, Update, Value};
 use super::{BrokerLayers, Overrides, topic_value};
 
 mod reconfiguration;
+mod tiering;
 
 pub use super::refusal::Refusal;
 pub use reconfiguration::check_reconfiguration;
+pub use tiering::{check_tiering_change, is_tiered};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AlterOp {
@@ -142,32 +145,6 @@ pub fn replace_client_metrics(entries: &[(String, Option<String>)]) -> Result<Ov
     Ok(next)
 }
 
-/// Each value must be within the broker's bounds for it, such as `group.share.min.*`.
-fn check_group(group: &Overrides, layers: &BrokerLayers<'_>) -> Result<(), Refusal> {
-    for (name, text) in group {
-        let Some(key) = keys::group_key(name) else {
-            return Err(Refusal::InvalidConfig(format!("Unknown group config name: {name}")));
-        };
-        let Value::Integer(value) = key.parse(text).map_err(Refusal::InvalidConfig)? else {
-            continue;
-        };
-        let bound = |which: &str| match layers.value(keys::group_bound(name, which)?)? {
-            Value::Integer(number) => Some(number),
-            _ => None,
-        };
-        let rule = match (bound("min"), bound("max")) {
-            (Some(least), Some(most)) if !(least..=most).contains(&value) => {
-                format!("in the range {least} to {most} inclusive.")
-            }
-            (Some(least), None) if value < least => format!("greater than or equal to {least}"),
-            (None, Some(most)) if value > most => format!("less than or equal to {most}"),
-            _ => continue,
-        };
-        return Err(Refusal::InvalidConfig(format!("{name} must be {rule}")));
-    }
-    Ok(())
-}
-
 fn collect(entries: &[(String, Option<String>)]) -> Result<Overrides, Refusal> {
     let names: Vec<&str> = entries.iter().map(|(name, _)| name.as_str()).collect();
     refuse_duplicates(&names)?;
@@ -275,15 +252,7 @@ pub fn check_topic(topic: &Overrides, layers: &BrokerLayers<'_>) -> Result<(), R
              max.compaction.lag.ms ({most})"
         )));
     }
-    if topic
-        .get("remote.storage.enable")
-        .is_some_and(|text| text.trim().eq_ignore_ascii_case("true"))
-    {
-        let message = "Tiered Storage functionality is disabled in the broker. Topic cannot be \
-                       configured with remote log storage.";
-        return Err(Refusal::InvalidConfig(message.to_owned()));
-    }
-    Ok(())
+    tiering::check(topic, layers)
 }
 
 fn check_broker(scope: BrokerScope, settings: &Overrides) -> Result<(), Refusal> {

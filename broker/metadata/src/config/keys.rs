@@ -10,6 +10,7 @@
 //! that says why the key is ignored or refused.
 
 mod authorizer;
+mod bucket;
 pub(crate) mod effect;
 mod elsewhere;
 mod group;
@@ -178,7 +179,7 @@ macro_rules! config_keys {
 use config_keys;
 
 /// The tables of broker configs, with their titles in the documentation.
-pub(crate) const SECTIONS: [(&str, &[ConfigKey]); 12] = [
+pub(crate) const SECTIONS: [(&str, &[ConfigKey]); 13] = [
     ("Server and network", server::SERVER),
     ("Topics, logs and replication", log::LOG),
     ("Groups, offsets and producers", groups::GROUPS),
@@ -188,15 +189,17 @@ pub(crate) const SECTIONS: [(&str, &[ConfigKey]); 12] = [
     ("Authorizer and audit log", authorizer::AUTHORIZER),
     ("Ottla's own", own::OWN),
     ("Schema registry", registry::REGISTRY),
+    ("Tiered storage and backup", bucket::BUCKET),
     ("Limits for each user", own::USER_LIMITS),
     ("Throttles, set at run time only", own::RUN_TIME),
     ("Rarely set", internal::INTERNAL),
 ];
 
-const TOPIC_TABLES: [&[ConfigKey]; 5] = [
+const TOPIC_TABLES: [&[ConfigKey]; 6] = [
     topic::TOPIC,
     topic::TOPIC_OWN,
     topic::TOPIC_SEARCH,
+    bucket::TOPIC_BUCKET,
     topic::TOPIC_INTERNAL,
     registry::TOPIC_VALIDATION,
 ];

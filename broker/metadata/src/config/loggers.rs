@@ -3,7 +3,7 @@
 //! brokers in the process.
 //!
 //! Names use dots instead of the colons in module paths, because Kafka's tools do not accept colons
-//! in keys.
+//! in keys. Kafka's best-known loggers stand for the modules that do the same work.
 //!
 //! FATAL, which Kafka has and `tracing` has not, turns logging off.
 
@@ -25,6 +25,23 @@ const LEVELS: [(&str, LevelFilter); 6] = [
     ("WARN", LevelFilter::WARN),
 ];
 
+/// Kafka's loggers, each with its module.
+const KAFKAS: [(&str, &str); 13] = [
+    ("kafka", "ottla_broker"),
+    ("kafka.cluster.Partition", "ottla_broker::replication::partition"),
+    ("kafka.cluster.Replica", "ottla_broker::replication::isr_changes"),
+    ("kafka.coordinator.transaction", "ottla_broker::transactions"),
+    ("kafka.log", "ottla_storage"),
+    ("kafka.log.LogCleaner", "ottla_storage::cleaner"),
+    ("kafka.network", "ottla_broker::network"),
+    ("kafka.server.ControllerServer", "ottla_broker::controller"),
+    ("kafka.server.KafkaApis", "ottla_broker::handlers"),
+    ("kafka.server.ReplicaFetcherThread", "ottla_broker::replication::fetcher"),
+    ("kafka.server.ReplicaManager", "ottla_broker::replication"),
+    ("org.apache.kafka.controller", "ottla_broker::controller"),
+    ("org.apache.kafka.coordinator.group", "ottla_groups"),
+];
+
 fn shown(module: &str) -> String {
     module.replace("::", ".")
 }
@@ -44,7 +61,8 @@ pub fn describe(levels: &LogLevels) -> Vec<ConfigEntry> {
         kind: None,
         doc: None,
     };
-    levels.all().into_iter().map(entry).collect()
+    let kafkas = KAFKAS.map(|(name, module)| (name.to_owned(), levels.of(module)));
+    kafkas.into_iter().chain(levels.all()).map(entry).collect()
 }
 
 /// Applies all changes or none. Fails where Kafka does, with Kafka's messages.
@@ -53,8 +71,16 @@ pub fn alter(
     changes: &[Alteration],
     validate_only: bool,
 ) -> Result<(), Refusal> {
+    let mut ops = changes.iter().map(|change| change.op);
+    if let Some(op) = ops.find(|op| matches!(op, AlterOp::Append | AlterOp::Subtract)) {
+        let text = format!("{} operation is not allowed for the BROKER_LOGGER resource", op.name());
+        return Err(Refusal::InvalidRequest(text));
+    }
     let loggers = levels.all();
     let find = |name: &str| {
+        if let Some((_, module)) = KAFKAS.iter().find(|(kafkas, _)| *kafkas == name) {
+            return Some((*module).to_owned());
+        }
         let module = module_of(&name.replace('.', "::"));
         (!name.contains(':') && loggers.contains_key(&module)).then_some(module)
     };
@@ -81,11 +107,6 @@ fn check(
     find: impl Fn(&str) -> Option<String>,
 ) -> Result<(String, Option<LevelFilter>), Refusal> {
     let name = change.name.as_str();
-    if matches!(change.op, AlterOp::Append | AlterOp::Subtract) {
-        let op = change.op.name();
-        let text = format!("{op} operation is not allowed for the BROKER_LOGGER resource");
-        return Err(Refusal::InvalidRequest(text));
-    }
     let Some(logger) = find(name) else {
         return Err(Refusal::InvalidConfig(format!("Logger {name} does not exist!")));
     };
@@ -114,8 +135,20 @@ mod tests {
     }
 
     fn listed(levels: &LogLevels) -> Vec<(String, String)> {
-        let entries = describe(levels).into_iter();
+        let entries = describe(levels).into_iter().skip(KAFKAS.len());
         entries.map(|entry| (entry.name, entry.value.unwrap_or_default())).collect()
+    }
+
+    #[test]
+    fn kafkas_names_reach_the_modules() {
+        let levels: LogLevels = "info".parse().unwrap();
+        let changes = [("kafka", "DEBUG"), ("kafka.log.LogCleaner", "ERROR")];
+        let changes = changes.map(|(name, level)| change(AlterOp::Set, name, level));
+        alter(&levels, &changes, false).unwrap();
+        assert_eq!(levels.of("ottla_groups::shard"), LevelFilter::DEBUG);
+        assert_eq!(levels.of("ottla_storage::cleaner::pass"), LevelFilter::ERROR);
+        let shown = describe(&levels).into_iter().find(|entry| entry.name == "kafka.log");
+        assert_eq!(shown.unwrap().value.unwrap(), "DEBUG");
     }
 
     #[test]

@@ -2,9 +2,8 @@
 //! name. The rules are `RULE:pattern/replacement/[L|U]` and `DEFAULT`, separated by commas. The
 //! first rule whose pattern matches the whole subject decides.
 
-use fancy_regex::{Captures, Regex};
-
-use super::java_pattern;
+use fancy_regex::Regex;
+use ottla_common::java_pattern;
 
 #[derive(Clone, Debug)]
 pub struct PrincipalMapping {
@@ -62,7 +61,7 @@ impl PrincipalMapping {
                 return Some(subject.to_owned());
             };
             let Some(groups) = pattern.captures(subject).ok()? else { continue };
-            let name = expand(replacement, &groups);
+            let (name, _) = java_pattern::expand(replacement, &groups);
             return Some(match case {
                 Case::Kept => name,
                 Case::Lower => name.to_lowercase(),
@@ -90,13 +89,7 @@ fn parse_rule(text: &str) -> Result<(Rule, &str), String> {
         Some(("U", rest)) => (Case::Upper, rest),
         _ => (Case::Kept, rest),
     };
-    let own = java_pattern::translate(pattern);
-    // Compiled alone first: unbalanced parentheses could escape the anchors.
-    let whole = match Regex::new(&own) {
-        Ok(_) => Regex::new(&format!(r"\A(?:{own})\z")),
-        refused => refused,
-    };
-    let pattern = whole.map_err(|error| format!("cannot use the pattern {pattern:?}: {error}"))?;
+    let pattern = java_pattern::whole(pattern)?;
     Ok((Rule::Replace { pattern, replacement: replacement.to_owned(), case }, rest))
 }
 
@@ -107,40 +100,6 @@ fn split_at_slash(text: &str) -> Option<(&str, &str)> {
         let is_end = c == '/' && !is_escaped;
         is_escaped = c == '\\' && !is_escaped;
         is_end
-    })
-}
-
-/// Fills in `$1` and `${name}` as Java does. A number without a group stays as it is.
-fn expand(replacement: &str, groups: &Captures<'_, str>) -> String {
-    let mut name = String::new();
-    let mut chars = replacement.chars();
-    while let Some(c) = chars.next() {
-        match c {
-            '\\' => name.extend(chars.next()),
-            '$' => match group(chars.as_str(), groups) {
-                Some((value, rest)) => {
-                    name.push_str(value);
-                    chars = rest.chars();
-                }
-                None => name.push(c),
-            },
-            _ => name.push(c),
-        }
-    }
-    name
-}
-
-/// The value of the group that is named at the start of `text`, and the text after its name. A
-/// number takes the most digits that name a group: with one group, `$12` is `$1` followed by `2`.
-fn group<'a>(text: &'a str, groups: &Captures<'a, str>) -> Option<(&'a str, &'a str)> {
-    if let Some((name, rest)) = text.strip_prefix('{').and_then(|text| text.split_once('}')) {
-        return Some((groups.name(name).map_or("", |found| found.as_str()), rest));
-    }
-    let digits = text.bytes().take_while(u8::is_ascii_digit).count();
-    (1..=digits).rev().find_map(|length| {
-        let (number, rest) = text.split_at(length);
-        let number = number.parse().ok().filter(|number| *number < groups.len())?;
-        Some((groups.get(number).map_or("", |found| found.as_str()), rest))
     })
 }
 

@@ -1,4 +1,4 @@
-//! Generates `docs/configuration.md` from the key tables, for `cargo dev docs`.
+//! Generates `docs/reference/configuration.md` from the key tables, for `cargo dev docs`.
 
 use std::fmt::Write;
 
@@ -16,10 +16,10 @@ A broker reads its configs from a file (`--config server.properties`), from envi
 override environment variables, which override the file, even if they use different names for one
 setting, such as `log.retention.hours` and `log.retention.ms`. Configs that are set at run time
 (`ottla configs`) override all of them. The variables of Kafka's container images (`KAFKA_*`) count
-where none of these sets a key; see [containers](containers.md#variables).
+where none of these sets a key; see [containers](../operate/containers.md#variables).
 
-`node.id` and `log.dirs` (or `log.dir`) must be set. The coordinators' keys are in
-[operations](operations.md#the-coordinators-keys).
+`node.id` and `log.dirs` (or `log.dir`) must be set. The coordinators' keys have
+[their own page](coordinator-configuration.md).
 
 The tables list the keys that work. The other keys of Apache Kafka 4.4 are
 [at the end](#keys-without-effect). If a configuration has errors, the broker lists all of them with
@@ -140,9 +140,9 @@ mod tests {
 
     #[test]
     fn the_page_in_the_repository_is_current() {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/configuration.md");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/configuration.md");
         let written = std::fs::read_to_string(path).unwrap_or_default();
-        assert!(written == page(), "docs/configuration.md is not current: cargo dev docs");
+        assert!(written == page(), "docs/reference/configuration.md is stale: cargo dev docs");
     }
 
     #[test]

@@ -78,6 +78,20 @@ pub struct TopicConfig {
     /// Whether a replica outside the ISR may become the leader.
     pub unclean_leader_election_enable: bool,
     pub acks_all_durability: AcksAllDurability,
+    pub tiering: TieringConfig,
+}
+
+/// The topic configs of tiered storage.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TieringConfig {
+    /// `remote.storage.enable`.
+    pub is_enabled: bool,
+    pub is_copy_disabled: bool,
+    pub deletes_on_disable: bool,
+    pub downloads_on_disable: bool,
+    /// -1 for no limit. The total retention has taken the place of -2.
+    pub local_retention_ms: i64,
+    pub local_retention_bytes: i64,
 }
 
 impl TopicConfig {
@@ -124,6 +138,7 @@ impl TopicConfig {
             segment_jitter_ms: read.i64("segment.jitter.ms"),
             segment_ms: read.i64("segment.ms"),
             unclean_leader_election_enable: read.boolean("unclean.leader.election.enable"),
+            tiering: read.tiering(),
             acks_all_durability: match read.text("acks.all.durability").as_str() {
                 "page-cache" => AcksAllDurability::PageCache,
                 _ => AcksAllDurability::Disk,
@@ -164,6 +179,21 @@ impl TypedValues for Read<'_> {
 }
 
 impl Read<'_> {
+    fn tiering(&self) -> TieringConfig {
+        let local = |name: &str, total: &str| match self.i64(name) {
+            -2 => self.i64(total),
+            limit => limit,
+        };
+        TieringConfig {
+            is_enabled: self.boolean("remote.storage.enable"),
+            is_copy_disabled: self.boolean("remote.log.copy.disable"),
+            deletes_on_disable: self.boolean("remote.log.delete.on.disable"),
+            downloads_on_disable: self.boolean("remote.log.download.on.disable"),
+            local_retention_ms: local("local.retention.ms", "retention.ms"),
+            local_retention_bytes: local("local.retention.bytes", "retention.bytes"),
+        }
+    }
+
     fn text(&self, name: &str) -> String {
         match self.value(name) {
             Some(Value::Text(text)) => text,

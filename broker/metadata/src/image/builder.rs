@@ -8,11 +8,11 @@ use std::sync::Arc;
 
 use ottla_common::acl::ResourcePattern;
 use ottla_common::cluster_tree::{
-    AdoptionPhase, BrokerRegistration, ClusterId, ConfigKind, ConfigOverrides, ControllerEpoch,
-    ControllerRegistration, DelegationToken, DeletedTopic, DiskReport, FinalizedFeatures,
-    InterBrokerSecret, InvalidValue, LogReport, PartitionState, ProducerIdBlock, ProducerIdRange,
-    QuotaEntity, RESTORED_PATH, ResourceAcls, RestoredTopic, TopicAssignment, TrashedTopic,
-    TreeHistory, TreePath,
+    AdoptionPhase, BrokerRegistration, BucketOwner, ClusterId, ConfigKind, ConfigOverrides,
+    ControllerEpoch, ControllerRegistration, DelegationToken, DeletedTopic, DiskReport,
+    FinalizedFeatures, InterBrokerSecret, InvalidValue, LogReport, PartitionState, ProducerIdBlock,
+    ProducerIdRange, QuotaEntity, RESTORED_PATH, ResourceAcls, RestoredTopic, TopicAssignment,
+    TrashedTopic, TreeHistory, TreePath,
 };
 use ottla_common::coordination::protocol::{Change, ChangeKind, SnapshotNode, Stat};
 use ottla_common::types::{BrokerId, TopicId, Zxid};
@@ -149,6 +149,7 @@ impl ImageBuilder {
                 self.delta.quotas = true;
             }
             TreePath::Acls(pattern) => self.set_acls(pattern, data, stat)?,
+            TreePath::Role(name) => self.image.set_role(name, data, stat.version)?,
             TreePath::DelegationToken(id) => {
                 let value = Arc::new(DelegationToken::decode(data)?);
                 let token = Guarded { value, node_version: stat.version };
@@ -186,6 +187,12 @@ impl ImageBuilder {
                             again the configs that have changed since, then remove the znode)";
                 self.note_flaw(&TreePath::Restored, RESTORED_PATH, Some(what.to_owned()));
             }
+            TreePath::BucketOwner => self.image.remote.owner = Some(BucketOwner::decode(data)?),
+            TreePath::RemoteLog(id, partition) => {
+                self.delta.remote_logs.insert((id, partition));
+                self.image.remote.set_log(id, partition, data, stat.version)?;
+            }
+            TreePath::PurgedRemoteLogs(id) => _ = self.image.remote.purged.insert(id),
             TreePath::Adoption => self.set_adoption(AdoptionPhase::decode(data)?),
             TreePath::History => {
                 let value = TreeHistory::decode(data)?;
@@ -218,6 +225,7 @@ impl ImageBuilder {
 
     fn set_broker(&mut self, id: BrokerId, registration: BrokerRegistration, stat: &Stat) {
         self.image.features.broker_registered(id, &registration.features);
+        self.image.set_membership_support(id, Some(&registration));
         match registration.reports_logs {
             true => self.image.log_reports.reporters.insert(id),
             false => self.image.log_reports.reporters.remove(&id),
@@ -230,6 +238,10 @@ impl ImageBuilder {
             true => self.image.mirrors.unaware_brokers.remove(&id),
             false => self.image.mirrors.unaware_brokers.insert(id),
         };
+        match registration.has_bucket {
+            true => self.image.remote.brokers_without.remove(&id),
+            false => self.image.remote.brokers_without.insert(id),
+        };
         match registration.keeps_outcomes {
             true => self.image.brokers_dropping_outcomes.remove(&id),
             false => self.image.brokers_dropping_outcomes.insert(id),
@@ -241,6 +253,7 @@ impl ImageBuilder {
             rack: registration.rack,
             shutting_down: registration.shutting_down,
             open_listeners: registration.open_listeners,
+            log_dirs: registration.log_dirs,
         };
         self.image.brokers.insert(id, Arc::new(broker));
         self.delta.brokers = true;
@@ -367,7 +380,9 @@ impl ImageBuilder {
                 self.image.log_reports.unwatched.remove(&id);
                 self.image.mirrors.unaware_brokers.remove(&id);
                 self.image.brokers_dropping_outcomes.remove(&id);
+                self.image.remote.brokers_without.remove(&id);
                 self.image.features.broker_removed(id);
+                self.image.set_membership_support(id, None);
                 self.delta.brokers = true;
             }
             Some(TreePath::DiskReport(id)) => {
@@ -411,6 +426,7 @@ impl ImageBuilder {
                 self.image.acl_node_versions.remove(&pattern);
                 Arc::make_mut(&mut self.image.acls).set(pattern, Vec::new());
             }
+            Some(TreePath::Role(name)) => self.image.remove_role(name),
             Some(TreePath::DelegationToken(id)) => {
                 self.image.delegation_tokens.remove(&id);
             }
@@ -429,6 +445,12 @@ impl ImageBuilder {
                 self.image.deleted_topics.remove(&id);
                 self.delta.deleted_topics.insert(id);
             }
+            Some(TreePath::BucketOwner) => self.image.remote.owner = None,
+            Some(TreePath::RemoteLog(id, partition)) => {
+                self.image.remote.logs.remove(&(id, partition));
+                self.delta.remote_logs.insert((id, partition));
+            }
+            Some(TreePath::PurgedRemoteLogs(id)) => _ = self.image.remote.purged.remove(&id),
             // Nothing else is concluded from a missing node.
             _ => {}
         }

@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 use ottla_common::types::Zxid;
 use proptest::prelude::*;
 
-const RULES: ElectionRules = ElectionRules { min_insync_replicas: 2, unclean_allowed: false };
+const RULES: ElectionRules =
+    ElectionRules { keeps_eligible: true, min_insync_replicas: 2, unclean_allowed: false };
 
 fn ids(numbers: &[i32]) -> Vec<BrokerId> {
     numbers.iter().copied().map(BrokerId).collect()
@@ -85,10 +86,25 @@ proptest! {
     }
 
     #[test]
+    fn without_the_feature_no_replica_becomes_eligible(
+        partition in partitions(), brokers in brokers(),
+    ) {
+        let rules = ElectionRules { keeps_eligible: false, ..RULES };
+        let presence = |broker| brokers.get(&broker).copied();
+        let decision = PartitionElection::new(&partition, 3, presence).decide(rules);
+        if let Some(ElectionDecision { state, .. }) = decision {
+            // A partition without a leader keeps those that it had.
+            let is_kept = state.leader.is_none() && state.elr == partition.elr;
+            prop_assert!(state.elr.is_empty() || is_kept);
+        }
+    }
+
+    #[test]
     fn a_decision_needs_no_second_one(
         partition in partitions(), brokers in brokers(), unclean_allowed in any::<bool>(),
+        keeps_eligible in any::<bool>(),
     ) {
-        let rules = ElectionRules { unclean_allowed, ..RULES };
+        let rules = ElectionRules { unclean_allowed, keeps_eligible, ..RULES };
         let mut partition = partition;
         let presence = |broker| brokers.get(&broker).copied();
         let election = PartitionElection::new(&partition, 3, presence);

@@ -16,6 +16,7 @@ fn cluster(live: &[i32], topics: &[&str]) -> MetadataImage {
             rack: None,
             shutting_down: false,
             open_listeners: Vec::new(),
+            log_dirs: Default::default(),
         };
         image.brokers.insert(id, Arc::new(broker));
     }
@@ -44,7 +45,11 @@ fn cluster(live: &[i32], topics: &[&str]) -> MetadataImage {
 
 fn elected(image: &MetadataImage, seen: Option<&MetadataImage>, again: &[&str]) -> Vec<String> {
     let again = again.iter().map(|topic| ((*topic).into(), 0)).collect();
-    let rules = |_: &str| ElectionRules { min_insync_replicas: 1, unclean_allowed: false };
+    let rules = |_: &str| ElectionRules {
+        keeps_eligible: true,
+        min_insync_replicas: 1,
+        unclean_allowed: false,
+    };
     let scan =
         PartitionScan { image, previous: seen, retry: &again, rules: &rules, controller_epoch: 3 };
     scan.elections().iter().map(|election| election.topic.to_string()).collect()
@@ -88,7 +93,7 @@ fn topic_configs_override_cluster_defaults() {
     let mut image = cluster(&[1], &["a"]);
     assert_eq!(
         rules_of(&config, &image, "a"),
-        ElectionRules { min_insync_replicas: 1, unclean_allowed: false }
+        ElectionRules { keeps_eligible: true, min_insync_replicas: 1, unclean_allowed: false }
     );
     let all = Overrides::from([("min.insync.replicas".into(), "2".into())]);
     let all = Guarded { value: Arc::new(all), node_version: 0 };
@@ -98,6 +103,6 @@ fn topic_configs_override_cluster_defaults() {
     image.topic_configs.insert("a".into(), own);
     assert_eq!(
         rules_of(&config, &image, "a"),
-        ElectionRules { min_insync_replicas: 2, unclean_allowed: true }
+        ElectionRules { keeps_eligible: true, min_insync_replicas: 2, unclean_allowed: true }
     );
 }

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use ottla_common::cluster_tree::{
     ConfigKind, ConfigOverrides, DelegationToken, DeletedTopic, FinalizedFeatures, MirrorLink,
     MirroredTopic, PartitionAssignment, PartitionState, ProducerIdBlock, ProducerIdRange,
-    QuotaEntity, ResourceAcls, TopicAssignment, TrashedTopic, TreePath,
+    QuotaEntity, RemoteLog, ResourceAcls, StoredRole, TopicAssignment, TrashedTopic, TreePath,
 };
 use ottla_common::coordination::protocol::Op;
 use ottla_common::types::Zxid;
@@ -65,9 +65,11 @@ impl Plan {
         }
         plan.restore_configs(known, tree);
         plan.restore_tokens(known, tree);
+        plan.restore_roles(known, tree);
         plan.restore_acls(known, tree);
         plan.restore_others(known, tree);
         plan.restore_links(known, tree);
+        plan.restore_pointers(known, tree);
         plan
     }
 
@@ -197,6 +199,40 @@ impl Plan {
                 version if entries.is_empty() => Op::Delete { path, version },
                 version => Op::SetData { path, data, version },
             });
+        }
+    }
+
+    /// A role that was deleted, or a member that was removed, must not come back. So a role that
+    /// was unreadable does not get the copy's members either.
+    fn restore_roles(&mut self, known: &MetadataImage, tree: &MetadataImage) {
+        for (name, role) in known.acls.roles() {
+            let (path, data) = (StoredRole::path(name), StoredRole::encode(role));
+            match tree.role_node_versions.get(name).copied() {
+                None => self.add_node(create_node(path, data)),
+                _ if tree.acls.role(name) == Some(&**role) => {}
+                version => self.add_node(Op::SetData { path, data, version }),
+            }
+        }
+        for (name, version) in &tree.role_node_versions {
+            if known.acls.role(name).is_none() {
+                self.add_node(Op::Delete { path: StoredRole::path(name), version: Some(*version) });
+            }
+        }
+    }
+
+    /// An older pointer may name a manifest that is gone, and would bring deleted records back.
+    /// If the tree predates the bucket, brokers find both again there.
+    fn restore_pointers(&mut self, known: &MetadataImage, tree: &MetadataImage) {
+        for (key, node) in known.remote.logs.iter().filter(|_| tree.remote.owner.is_some()) {
+            let Some(pointer) = &node.value else { continue };
+            let (path, data) = (RemoteLog::path(key.0, key.1), pointer.encode());
+            match tree.remote.logs.get(key) {
+                None => self.add_node(create_node(path, data)),
+                Some(held) if held.value != node.value => {
+                    self.add_node(Op::SetData { path, data, version: Some(held.node_version) });
+                }
+                Some(_) => {}
+            }
         }
     }
 

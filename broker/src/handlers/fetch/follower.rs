@@ -32,7 +32,9 @@ use crate::replication::follower_session::{FollowerSession, Key, Listed, Positio
 use crate::replication::leadership::Ends;
 use crate::replication::leadership::succession::FETCH_WAIT_MAX_MS;
 use crate::replication::partition::leading::FollowerPosition;
-use crate::replication::partition::{Fetcher, Partition, ReadPurpose, ReadRequest, Reader};
+use crate::replication::partition::{
+    Fetcher, Partition, ReadPurpose, ReadRefused, ReadRequest, Reader,
+};
 use crate::replication::throttle::Throttle;
 
 /// The longest that a follower's fetch waits.
@@ -208,6 +210,15 @@ fn note(
     Ok(())
 }
 
+/// Tells a follower that needs evicted records where to start instead.
+fn refusal(refused: &ReadRefused, partition: Option<Arc<Partition>>) -> PartitionData {
+    let mut data = failure(refused);
+    let moved = partition.filter(|_| refused.code == ErrorCode::OffsetMovedToTieredStorage);
+    let start = moved.and_then(|it| ottla_common::tasks::block_in_place(|| it.local_start()));
+    data.unknown_tagged_fields.extend(start.map(|start| start.field()));
+    data
+}
+
 /// Tells the follower how far all replicas are compacted.
 fn with_cleaned_offset(mut data: PartitionData, partition: &Partition) -> PartitionData {
     add_cleaned_offset(&mut data.unknown_tagged_fields, partition.cleaned_everywhere());
@@ -269,7 +280,9 @@ impl Fetch {
                 }),
             };
             let read = match partition {
-                Ok(partition) => partition.read(request).await.map(|read| (read, partition)),
+                Ok(ref partition) => {
+                    partition.read(request).await.map(|it| (it, partition.clone()))
+                }
                 Err(code) => Err(code.into()),
             };
             let data = match read {
@@ -282,7 +295,7 @@ impl Fetch {
                     }
                     with_cleaned_offset(success(read), &partition)
                 }
-                Err(refused) => failure(&refused),
+                Err(refused) => refusal(&refused, partition.ok()),
             };
             let size = self.take(key, data);
             if is_throttled {

@@ -30,8 +30,8 @@ pub(super) fn note(
     let is_read_committed = limits.isolation == Isolation::ReadCommitted;
     for (wanted, data) in wanted.iter().zip(found) {
         let bytes = data.records.as_ref().map_or(0, Records::len) as u64;
-        if data.error_code == ErrorCode::OffsetOutOfRange.code() {
-            note_out_of_range(context, wanted, data);
+        if data.error_code != 0 {
+            note_refusal(context, wanted, data);
         }
         if data.error_code != 0 || bytes == 0 && !notes_idle {
             continue;
@@ -48,17 +48,24 @@ pub(super) fn note(
 }
 
 #[cold]
-fn note_out_of_range(context: &Context, wanted: &WantedPartition, data: &PartitionData) {
+fn note_refusal(context: &Context, wanted: &WantedPartition, data: &PartitionData) {
     let topic = match &wanted.key.0 {
         TopicKey::Id(id) => context.image.topic_by_id(*id).map(|topic| &*topic.name),
         TopicKey::Name(name) => Some(&**name),
     };
     let (offset, start, end) = (wanted.fetch_offset, data.log_start_offset, data.high_watermark);
-    let message = format!("asked for offset {offset}, but the log had {start} to {end}");
+    let (kind, message) = match ErrorCode::from_code(data.error_code) {
+        ErrorCode::OffsetOutOfRange => {
+            let message = format!("asked for offset {offset}, but the log had {start} to {end}");
+            (IncidentKind::OutOfRange, message)
+        }
+        ErrorCode::CorruptMessage => (IncidentKind::Unreadable, offset.to_string()),
+        _ => return,
+    };
     let partition = data.partition_index.to_string();
     context.parts.metrics.history.note(Incident {
         topic,
         message: &message,
-        ..Incident::new(IncidentKind::OutOfRange, &context.visitor().name, &partition)
+        ..Incident::new(kind, &context.visitor().name, &partition)
     });
 }

@@ -68,6 +68,7 @@ fn respond(
         // The client applies the filter anyway, so one that is not understood may pass everything.
         query: fetch_fields::query(request).unwrap_or_default(),
         isolation: limits.isolation,
+        started,
         has_time: &|| started.elapsed() < SEARCH_TIME_SLICE && is_awaited(),
         result_bytes_left: limits.max_bytes.min(SEARCH_RESULT_BYTES_MAX).min(allowance),
         scanned_bytes_max: quota.unwrap_or(u64::MAX),
@@ -86,6 +87,7 @@ struct FetchSearch<'a> {
     context: &'a Context,
     query: Query,
     isolation: Isolation,
+    started: Instant,
     has_time: &'a dyn Fn() -> bool,
     result_bytes_left: usize,
     scanned_bytes_max: u64,
@@ -132,7 +134,7 @@ impl FetchSearch<'_> {
 
     fn partition(
         &mut self,
-        partition: &Partition,
+        partition: &Arc<Partition>,
         wanted: &FetchPartition,
     ) -> Result<PartitionData, ErrorCode> {
         partition.check_serves(wanted.current_leader_epoch, false)?;
@@ -171,7 +173,7 @@ impl FetchSearch<'_> {
 
     fn search(
         &self,
-        partition: &Partition,
+        partition: &Arc<Partition>,
         wanted: &FetchPartition,
         end: i64,
     ) -> Result<LogMatches, ErrorCode> {
@@ -195,21 +197,27 @@ impl FetchSearch<'_> {
             scanned_bytes_max,
             has_time: self.has_time,
         };
-        search.run(&Consumed(partition, self.isolation))
+        search.run(&Consumed { partition, isolation: self.isolation, started: self.started })
     }
 }
 
 /// A partition as a consumer with this isolation level sees it.
-struct Consumed<'a>(&'a Partition, Isolation);
+struct Consumed<'a> {
+    partition: &'a Arc<Partition>,
+    isolation: Isolation,
+    /// When the request got its slot.
+    started: Instant,
+}
 
 impl SearchedLog for Consumed<'_> {
     fn read(&self, offset: i64, max_bytes: usize) -> Result<Batches, ErrorCode> {
-        let request = ReadRequest::new(Reader::Consumer(self.1), offset, max_bytes);
-        let read = self.0.read_blocking(request).map_err(|refused| refused.code)?;
+        let request = ReadRequest::new(Reader::Consumer(self.isolation), offset, max_bytes);
+        let read =
+            self.partition.read_in_slot(request, self.started).map_err(|refused| refused.code)?;
         Ok(Batches { bytes: read.bytes(), aborted: read.aborted.unwrap_or_default() })
     }
 
     fn look_up_keys(&self, hashes: &[u64], offsets: Range<i64>) -> Candidates {
-        self.0.look_up_keys(hashes, offsets)
+        self.partition.look_up_keys(hashes, offsets)
     }
 }

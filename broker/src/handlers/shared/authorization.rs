@@ -6,7 +6,9 @@
 //! authorizer, and for other brokers, everything is allowed.
 
 pub(crate) use ottla_common::acl::AclOperation as Operation;
-use ottla_common::acl::{Access, CLUSTER_NAME, Requester, ResourceType, Verdict, WILDCARD};
+use ottla_common::acl::{
+    Access, CLUSTER_NAME, LoginGroups, Requester, ResourceType, Verdict, WILDCARD,
+};
 use ottla_common::audit::{AuditKind, shortened};
 use ottla_groups::decision::TopicViewer;
 use ottla_protocol::ErrorCode;
@@ -95,7 +97,7 @@ impl Context {
             let (acls, policy) = (&self.image.acls, authorizer.policy());
             let verdict = policy.decide_for_any(
                 acls,
-                self.requester(),
+                self.requester(&self.connection.groups.load()),
                 access.operation,
                 access.resource_type,
             );
@@ -121,8 +123,10 @@ impl Context {
     /// `None` if the client may describe all topics in any case.
     pub(crate) fn topic_viewer(&self) -> Option<TopicViewer> {
         let policy = self.authorizer()?.policy().clone();
-        let Requester { principal, host } = self.requester();
-        Some(TopicViewer { policy, principal: principal.clone(), host })
+        let groups = self.connection.groups.load_full();
+        let Requester { principal, host, .. } = self.requester(&groups);
+        let principal = principal.clone();
+        Some(TopicViewer { policy, principal, groups, host })
     }
 
     /// Writes a change that has been made to the audit log. `details` must contain no secrets.
@@ -144,18 +148,20 @@ impl Context {
         self.parts.authorizer.as_deref().filter(|_| self.connection.peer_broker.get().is_none())
     }
 
-    fn requester(&self) -> Requester<'_> {
+    fn requester<'a>(&'a self, groups: &'a LoginGroups) -> Requester<'a> {
         let host = self.connection.peer.ip().to_canonical();
-        Requester { principal: &self.connection.identity().principal, host }
+        Requester { principal: &self.connection.identity().principal, groups, host }
     }
 
     fn decide(&self, authorizer: &Authorizer, access: Access<'_>) -> Verdict<'_> {
-        authorizer.policy().decide(&self.image.acls, self.requester(), access)
+        let groups = self.connection.groups.load();
+        authorizer.policy().decide(&self.image.acls, self.requester(&groups), access)
     }
 
     /// Logs and audits the verdict, and counts a denial. Returns whether the verdict allows.
     fn report(&self, authorizer: &Authorizer, access: Access<'_>, verdict: Verdict<'_>) -> bool {
-        authorizer.log(self.header.api_key.name(), self.requester(), access, verdict);
+        let groups = self.connection.groups.load();
+        authorizer.log(self.header.api_key.name(), self.requester(&groups), access, verdict);
         let is_allowed = verdict.is_allowed();
         if !is_allowed {
             self.parts.metrics.authorization_denials.add(1);
@@ -169,11 +175,10 @@ impl Context {
     }
 
     fn event<'a>(&'a self, access: Access<'a>, details: Value) -> AuditEvent<'a> {
-        let Requester { principal, host } = self.requester();
         AuditEvent {
             broker: self.parts.broker_id.0,
-            principal: principal.to_string(),
-            host,
+            principal: self.connection.identity().principal.to_string(),
+            host: self.connection.peer.ip().to_canonical(),
             listener: &self.connection.listener,
             client_id: self.header.client_id.as_deref().map(shortened),
             request: self.header.api_key.name(),

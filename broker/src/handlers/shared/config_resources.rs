@@ -149,6 +149,10 @@ async fn change(
         let text = "Subscription name can't be empty";
         return Err((ErrorCode::InvalidRequest, text.to_owned()));
     }
+    if resource_type == TOPIC && name.is_empty() {
+        let text = "Default topic resources are not allowed.";
+        return Err((ErrorCode::InvalidRequest, text.to_owned()));
+    }
     let changed = match resource(context, resource_type, name)? {
         ConfigResource::Topic(topic) => match admin.has_topic(topic).await {
             Ok(true) if validate_only => admin.alter_topic_config(topic, &change, true).await,

@@ -43,6 +43,7 @@ use crate::security::authorizer::Authorizer;
 use crate::security::sessions::Logins;
 use crate::share::Shares;
 use crate::telemetry::ClientTelemetry;
+use crate::tiering::Tiering;
 use crate::transactions::Transactions;
 use crate::transactions::marker_sender::LocalMarkers;
 use crate::transactions::verification::Verifier;
@@ -72,6 +73,7 @@ pub struct Parts {
     pub share: Arc<Shares>,
     pub schemas: Arc<Schemas>,
     pub mirrors: Arc<Mirrors>,
+    pub(crate) tiering: Arc<Tiering>,
     pub logins: Arc<Logins>,
     pub metrics: Arc<Metrics>,
     /// What `/health` lists as warnings.
@@ -100,6 +102,7 @@ pub struct Services {
     pub share: Arc<Shares>,
     pub schemas: Arc<Schemas>,
     pub mirrors: Arc<Mirrors>,
+    pub(crate) tiering: Arc<Tiering>,
     pub audit: Option<AuditLog>,
     pub quotas: Arc<Quotas>,
     pub unread: UnreadReplies,
@@ -170,6 +173,7 @@ impl Parts {
             share: services.share,
             schemas: services.schemas,
             mirrors: services.mirrors,
+            tiering: services.tiering,
             metrics,
             problems: services.problems,
             telemetry: ClientTelemetry::new(Clock::system(), telemetry_size_max),

@@ -7,6 +7,7 @@
 use ottla_groups::decision::{GroupClient, GroupError, GroupResponse};
 use ottla_groups::shard::{GroupShard, GroupTurn};
 use ottla_machine::Ticket;
+use ottla_metadata::features::{GROUP_VERSION, STREAMS_VERSION};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::response::ApiResponse;
 use ottla_protocol::wire::KafkaString;
@@ -22,6 +23,15 @@ use crate::network::{Close, Reply};
 pub(crate) type Pending<T> = Result<UncommittedReply<T>, ErrorCode>;
 
 impl Context {
+    /// Whether both the cluster's features and this broker's config allow the consumer protocol.
+    pub(crate) fn offers_consumer_groups(&self) -> bool {
+        self.image.features.level(GROUP_VERSION) > 0 && self.parts.config.groups.offers_consumer
+    }
+
+    pub(crate) fn offers_streams_groups(&self) -> bool {
+        self.image.features.level(STREAMS_VERSION) > 0 && self.parts.config.groups.offers_streams
+    }
+
     /// Runs `decide` on a group's shard, which may write records.
     pub(crate) fn write_group<T>(
         &self,

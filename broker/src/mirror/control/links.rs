@@ -56,8 +56,9 @@ async fn connect(
     name: &str,
     settings: &LinkSettings,
     id: Option<String>,
+    keytabs: &[String],
 ) -> Result<Source, AdminError> {
-    let options = tasks::block_in_place(|| login::options(name, &settings.properties));
+    let options = tasks::block_in_place(|| login::options(name, &settings.properties, keytabs));
     let options = options.map_err(|error| invalid(format!("Invalid properties: {error}.")))?;
     let source = Source::new(settings.bootstrap.clone(), options, id);
     let connection = source.cluster.any_connection().await.map_err(unusable)?;
@@ -88,7 +89,7 @@ impl Mirrors {
         }
         check_settings(&settings)?;
         self.check_room(name)?;
-        let source = connect(name, &settings, None).await?;
+        let source = connect(name, &settings, None, self.local.mirror_keytabs()).await?;
         let source_cluster_id = source.cluster.metadata().cluster_id.clone().unwrap_or_default();
         if self.local.image.load().cluster_id.as_deref() == Some(&source_cluster_id) {
             return Err(invalid("The source is this cluster itself. Name a broker of the other."));
@@ -265,7 +266,13 @@ impl Mirrors {
         change.apply(&mut link.settings);
         check_settings(&link.settings)?;
         if change.bootstrap.is_some() || change.properties.is_some() {
-            connect(name, &link.settings, Some(link.source_cluster_id)).await?;
+            connect(
+                name,
+                &link.settings,
+                Some(link.source_cluster_id),
+                self.local.mirror_keytabs(),
+            )
+            .await?;
         }
         self.edit_link(name, &|link| change.apply(&mut link.settings)).await
     }

@@ -20,6 +20,9 @@ pub(crate) struct LinkReport {
     pub name: String,
     /// Whether the link is not paused, and has topics that are not open.
     pub is_copying: bool,
+    /// Whether this broker, as the controller, polls the source for a link without topics, such as
+    /// one whose only topic is about to be copied again.
+    pub awaits_topics: bool,
     pub source_silence_ms: u64,
     pub offsets_age_ms: Option<u64>,
     pub stopped_partitions: usize,
@@ -117,6 +120,9 @@ fn report(link: &Link) -> LinkReport {
         name: link.name.to_string(),
         is_copying: link.value().is_some_and(|value| !value.is_paused)
             && image.mirrors.topics_of(&link.name).any(|(_, mirror)| !mirror.state.is_open()),
+        awaits_topics: link.local.is_controller()
+            && link.value().is_some_and(|value| !value.is_paused)
+            && image.mirrors.topics_of(&link.name).next().is_none(),
         source_silence_ms: age_ms(answered_at.unwrap_or(link.started_at)),
         offsets_age_ms: round.complete_at.map(age_ms),
         copied_bytes: link.copied_bytes.get(),

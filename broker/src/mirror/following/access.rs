@@ -55,6 +55,7 @@ pub(super) async fn follow(
     let mut copied = before.clone().unwrap_or_default();
     if let Some(acls) = acls {
         copy_acls(link, &acls, &owners, &mut copied.acls, &mut problems).await;
+        problems.extend(super::roles::compare(link, source, &acls, &owners).await);
     }
     if let Some(quotas) = quotas {
         if owners.of_common_rights() == Owner::Source {
@@ -142,7 +143,15 @@ async fn copy_acls(
     let image = link.local.image.load();
     let is_reversed = image.mirrors.topics_of(&link.name).any(|(_, it)| it.reversed_in.is_some());
     let here = &link.local.acls();
-    let mut plan = plan(&AclFacts { at_source, here, copied: &*copied, owners, is_reversed });
+    let obstacle = |principal: &str| image.acl_obstacle(principal);
+    let mut plan = plan(&AclFacts {
+        at_source,
+        here,
+        copied: &*copied,
+        owners,
+        is_reversed,
+        obstacle: &obstacle,
+    });
     problems.append(&mut plan.mismatches);
     let mut added: BTreeMap<ResourcePattern, Vec<AclEntry>> = BTreeMap::new();
     for AclBinding { pattern, entry } in plan.add {

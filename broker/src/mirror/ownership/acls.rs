@@ -21,6 +21,8 @@ pub(in crate::mirror) struct AclFacts<'a> {
     pub owners: &'a Owners,
     /// Whether this cluster was the source before. An ACL that only it has may have been revoked.
     pub is_reversed: bool,
+    /// Why the ACLs of a group or a role do not apply here.
+    pub obstacle: &'a dyn Fn(&str) -> Option<String>,
 }
 
 #[derive(Debug, Default)]
@@ -33,7 +35,7 @@ pub(in crate::mirror) struct AclPlan {
 }
 
 pub(in crate::mirror) fn plan(facts: &AclFacts<'_>) -> AclPlan {
-    let AclFacts { at_source, here, copied, owners, is_reversed } = *facts;
+    let AclFacts { at_source, here, copied, owners, is_reversed, obstacle } = *facts;
     let mut plan = AclPlan::default();
     for acl in at_source.union(here) {
         let (hash, is_there) = (acl_hash(acl), at_source.contains(acl));
@@ -47,13 +49,17 @@ pub(in crate::mirror) fn plan(facts: &AclFacts<'_>) -> AclPlan {
         if follows && is_there || !follows && was_copied {
             plan.copied.insert(hash);
         }
-        let flaw = acl.entry.principal.parse::<Principal>().ok().and_then(|it| it.flaw());
+        let flaw = acl.entry.principal.parse::<Principal>().ok().and_then(|it| it.acl_flaw());
+        let flaw = flaw.map(|_| "no client matches its principal".to_owned());
+        let flaw = flaw.or_else(|| obstacle(&acl.entry.principal)).map(|cause| {
+            format!(
+                "has no effect here ({cause}). If that stays so, give its users ACLs of their own, \
+                 then remove it here"
+            )
+        });
         let text = match (is_there, is_here) {
             _ if !owners.compares_acls(&acl.pattern) => continue,
-            (true, true) if flaw.is_some() => {
-                "has no effect here, where every client is a User: give its users ACLs of their \
-                 own, then remove it here"
-            }
+            (true, true) if flaw.is_some() => flaw.as_deref().unwrap_or_default(),
             (true, false) if flaw.is_some() && was_copied => continue,
             (true, false) if follows => "was removed here, and the source has it",
             (true, false) => "is only at the source, whose changes to it ended with a promotion",

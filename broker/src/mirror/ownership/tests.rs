@@ -71,6 +71,7 @@ impl World {
             copied: &self.copied,
             owners: &owners,
             is_reversed: false,
+            obstacle: &|principal| principal.starts_with("Group:").then(|| "no groups".to_owned()),
         });
         self.acls.extend(plan.add);
         self.acls.retain(|acl| !plan.remove.contains(acl));
@@ -207,8 +208,14 @@ fn a_reversal_removes_what_was_revoked_and_names_what_it_cannot_decide() {
     let mut owners = Owners::default();
     owners.observe("orders", TopicId::ZERO, MirrorState::Mirroring);
     let at_source = &Acls::new();
-    let facts =
-        AclFacts { at_source, here: &here, copied: &copied, owners: &owners, is_reversed: true };
+    let facts = AclFacts {
+        at_source,
+        here: &here,
+        copied: &copied,
+        owners: &owners,
+        is_reversed: true,
+        obstacle: &|_| None,
+    };
     let plan = plan(&facts);
     let removed = BTreeSet::from_iter(plan.remove.iter().map(|acl| acl.pattern.name.as_str()));
     assert_eq!(removed, BTreeSet::from(["ord", "orders"]));

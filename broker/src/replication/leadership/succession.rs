@@ -224,7 +224,12 @@ mod tests {
         };
         leadership.fetched(fetch, 0, Durability::Disk).unwrap();
         assert_eq!(leadership.successors(SETTINGS), Some(ids(&[2])));
-        let round = IsrRound { now_ms: 0, lag_time_max_ms: 1_000, is_welcome: &|_, _| true };
+        let round = IsrRound {
+            now_ms: 0,
+            lag_time_max_ms: 1_000,
+            is_welcome: &|_, _| true,
+            keeps_eligible: true,
+        };
         let proposal = leadership.propose(&round, ends, SETTINGS).unwrap();
         assert_eq!(leadership.successors(SETTINGS), Some(ids(&[2, 3])));
         leadership.resolve(&proposal, super::super::Outcome::Overtaken);

@@ -44,7 +44,7 @@ fn fetch(leadership: &mut Leadership, broker: i32, end: i64, leader_end: i64, no
 }
 
 fn round(now_ms: u64) -> IsrRound<'static> {
-    IsrRound { now_ms, lag_time_max_ms: LAG_MS, is_welcome: &|_, _| true }
+    IsrRound { now_ms, lag_time_max_ms: LAG_MS, is_welcome: &|_, _| true, keeps_eligible: true }
 }
 
 fn propose(leadership: &mut Leadership, end: i64, now_ms: u64) -> Option<Proposal> {
@@ -293,6 +293,15 @@ fn fetches_of_strangers_and_of_earlier_lives_do_not_count() {
     assert_eq!(leadership.fetched(fetch(1, 1), 12, DISK), Err(FetchRefused::NotAReplica));
     assert!(leadership.fetched(fetch(2, 8), 12, DISK).is_ok());
     assert_eq!(leadership.fetched(fetch(2, 7), 12, DISK), Err(FetchRefused::StaleBrokerEpoch));
+}
+
+#[test]
+fn without_the_feature_no_replica_becomes_eligible() {
+    let mut leadership = led_by_one(&[1, 2]);
+    assert_eq!(propose(&mut leadership, 12, 0), None);
+    let round = IsrRound { keeps_eligible: false, ..round(LAG_MS + 1) };
+    let proposal = leadership.propose(&round, ends(12), settings(2)).unwrap();
+    assert_eq!((proposal.state.isr, proposal.state.elr), (ids(&[1]), ids(&[])));
 }
 
 #[test]

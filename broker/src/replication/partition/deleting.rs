@@ -11,9 +11,9 @@ use crate::replication::waiting::FetchWaiter;
 impl Partition {
     /// Lets the log delete by age and size if this broker leads; a follower deletes only what its
     /// leader has deleted. Call it before each round of retention, since a move may have replaced
-    /// the log.
+    /// the log. The retention of a log that continues in the bucket is `tiering`'s.
     pub(crate) fn take_retention_role(&self) {
-        self.log().set_follower(!self.is_leader());
+        self.log().set_follower(!self.is_leader() || self.starts_in_bucket());
     }
 
     /// Tells the followers if retention has moved the log start offset from `before`. Those of an
@@ -34,11 +34,17 @@ impl Partition {
         if target < 0 {
             return Err(ErrorCode::OffsetOutOfRange);
         }
+        let is_valid = target <= self.high_watermark();
+        if is_valid && self.starts_in_bucket() && target > self.log_start_offset() {
+            // The pointer moves first. The caller tries again.
+            self.request_start(target);
+            return Err(ErrorCode::KafkaStorageError);
+        }
         match self.with_log(|log| log.move_start(target)) {
-            Ok(Some(log_start_offset)) => {
+            Ok(Some(_)) => {
                 // Followers learn the new log start offset from a fetch response.
                 self.tell_followers(FollowerUpdate::MoreToSend);
-                Ok(log_start_offset)
+                Ok(self.log_start_offset())
             }
             Ok(None) => Err(ErrorCode::OffsetOutOfRange),
             Err(error) => Err(self.deletion_failed(&error)),
@@ -86,7 +92,7 @@ impl Partition {
         let role = self.role.read();
         let Role::Leader { leadership, .. } = &*role else { return None };
         let lowest = leadership.lock().lowest_follower_start();
-        let own = self.log().written_start_offset();
+        let own = self.log().written_start_offset().min(self.log_start_offset());
         Some(lowest.map_or(own, |lowest| lowest.min(own)))
     }
 }

@@ -34,6 +34,8 @@ pub enum FollowError {
         offset: i64,
         high_watermark: i64,
     },
+    #[error("the leader has left records to the bucket, which this broker lacks (bucket.url)")]
+    NoBucket,
     #[error(transparent)]
     Append(#[from] AppendError),
     #[error(transparent)]
@@ -101,7 +103,7 @@ impl Partition {
 
     /// Refuses to truncate committed records, unless an unclean election has given them up since,
     /// or the topic's config permits the loss.
-    fn check_cut(&self, offset: i64, leader_epoch: i32) -> Result<(), FollowError> {
+    pub(super) fn check_cut(&self, offset: i64, leader_epoch: i32) -> Result<(), FollowError> {
         let high_watermark = self.log().high_watermark();
         if offset >= high_watermark || self.committed.may_be_lost.load(Ordering::Relaxed) {
             return Ok(());
@@ -159,6 +161,7 @@ impl Partition {
             }
             // A log start beyond this replica's high watermark is ignored; a later response repeats
             // it. The fetcher brings the starts of all its partitions to disk together.
+            self.note_leader_start(log_start_offset);
             self.log().move_start(log_start_offset)?;
             Ok(appended?)
         })

@@ -182,6 +182,7 @@ mod tests {
             now_ms: 0,
             lag_time_max_ms: 1,
             is_welcome: &|_, _| true,
+            keeps_eligible: true,
         });
         assert_eq!(status_without_session(120_000), LeadershipStatus::Doubtful);
     }

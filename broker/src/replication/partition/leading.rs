@@ -65,7 +65,7 @@ impl Partition {
         request: AppendRequest,
     ) -> Result<Appended, AppendRefused> {
         let settings = self.settings();
-        let refused = |code| AppendRefused::new(code, self.log().log_start_offset());
+        let refused = |code| AppendRefused::new(code, self.log_start_offset());
         let role = self.role.read();
         let Role::Leader { leader_epoch, leadership, .. } = &*role else {
             return Err(refused(ErrorCode::NotLeaderOrFollower));
@@ -83,7 +83,7 @@ impl Partition {
         let append = LeaderAppend { leader_epoch, origin, now_ms, verification };
         let info = self
             .append_watched(|log| log.append_as_leader(request.records, append))
-            .map_err(|error| AppendRefused::from_storage(error, self.log().log_start_offset()))?;
+            .map_err(|error| AppendRefused::from_storage(error, self.log_start_offset()))?;
         drop(role);
         self.tell_followers(FollowerUpdate::MoreToSend);
         self.ask_for_commit(&info, settings.durability, request.acks);
@@ -91,7 +91,7 @@ impl Partition {
             base_offset: info.first_offset,
             last_offset: info.last_offset,
             log_append_time_ms: info.log_append_time_ms,
-            log_start_offset: info.log_start_offset,
+            log_start_offset: self.start_with(&self.log(), info.log_start_offset).unwrap_or(0),
             leader_epoch,
         })
     }

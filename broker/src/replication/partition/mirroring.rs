@@ -122,8 +122,14 @@ impl Partition {
         }
         let log = self.log();
         match planned.filter(|(at, _)| since_epoch <= *at && state.unclean_epoch > Some(*at)) {
-            Some((_, Cut::From(offset))) => log.truncate_to(offset),
-            Some((_, Cut::StartOver(offset))) => log.truncate_fully_and_start_at(offset),
+            Some((_, Cut::From(offset))) => {
+                self.note_cut(state.leader_epoch, offset);
+                log.truncate_to(offset)
+            }
+            Some((_, Cut::StartOver(offset))) => {
+                self.note_cut(state.leader_epoch, 0);
+                log.truncate_fully_and_start_at(offset)
+            }
             None => self.forget_unused_epoch(),
         }
     }
@@ -177,9 +183,10 @@ impl Partition {
         offset: i64,
     ) -> Result<(), CopyError> {
         self.copying(leader_epoch, end_offset, |_| {
-            if self.log().log_start_offset() != end_offset || offset < end_offset {
+            if self.log_start_offset() != end_offset || offset < end_offset {
                 return Err(CopyError::Outdated);
             }
+            self.note_cut(leader_epoch, 0);
             Ok(self.log().truncate_fully_and_start_at(offset)?)
         })?;
         self.tell_followers(FollowerUpdate::MoreToSend);

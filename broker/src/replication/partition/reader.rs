@@ -4,12 +4,16 @@
 //! A read that waited for the disk on an async worker would hold up all connections of that worker.
 //! So [`Partition::read`] tries the page cache first, and only after a miss moves to a blocking
 //! thread. Callers that are on such a thread or hold a lock use one of its two halves.
+//!
+//! Records before the log's start may be in the bucket; its cache then takes the page cache's part.
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use ottla_common::tasks;
+use ottla_metadata::limits::BUCKET_WAIT_IN_SLOT;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::record_batch::{BATCH_HEADER_SIZE, BatchHeader};
 use ottla_protocol::wire::{COPIED_SIZE_MAX, FileRegion, Records};
@@ -20,11 +24,14 @@ use ottla_storage::log::Log;
 use ottla_storage::log::key_lookup::IndexShape;
 use ottla_storage::log::reader::{LogReadError, LogReadRequest};
 
+use super::remote_reads::RemoteOutcome;
 use super::{Isolation, Partition, PartitionRead, ReadPurpose, ReadRefused, ReadRequest, Reader};
 use crate::replication::divergence::LogEnd;
 
 /// The most that a read of [`ReadPurpose::Headers`] returns. Each costs a system call.
 const HEADERS_MAX: usize = 8;
+/// A download may leave the cache before it is read, and a manifest may be replaced.
+const DOWNLOADS_PER_READ_MAX: usize = 4;
 
 impl Partition {
     /// Ready at once if the page cache has the records. Otherwise the first poll starts nothing and
@@ -37,39 +44,79 @@ impl Partition {
             return Ok(read);
         }
         tokio::task::yield_now().await;
+        if self.is_remote(request.offset) {
+            self.load_remote(request).await?;
+            if let Some(read) = self.read_cached(request)? {
+                return Ok(read);
+            }
+        }
         let slots = self.log().dir().read_slots();
         // The thread holds the slot, since it keeps waiting if the client disconnects.
         let slot = slots.acquire_owned().await;
         let partition = Arc::clone(self);
         let reading = tasks::spawn_blocking(move || {
             let _slot = slot;
-            partition.read_blocking(request)
+            partition.read_in_slot(request, Instant::now())
         });
         reading.await.unwrap_or(Err(ErrorCode::KafkaStorageError.into()))
     }
 
     /// Returns `None` rather than wait for the disk.
     pub(crate) fn read_cached(
-        &self,
+        self: &Arc<Self>,
         request: ReadRequest,
     ) -> Result<Option<PartitionRead>, ReadRefused> {
         self.with_log(|log| cached_only(|| self.read_from(log, request)))
     }
 
-    /// Waits for the disk on the calling thread.
-    pub(crate) fn read_blocking(&self, request: ReadRequest) -> Result<PartitionRead, ReadRefused> {
-        let read = self.with_log(|log| self.read_from(log, request))?;
-        read.ok_or(ErrorCode::KafkaStorageError.into())
+    /// Waits for the disk and the bucket on the calling thread.
+    pub(crate) fn read_blocking(
+        self: &Arc<Self>,
+        request: ReadRequest,
+    ) -> Result<PartitionRead, ReadRefused> {
+        self.read_waiting(request, &|| Duration::MAX)
+    }
+
+    /// [`Partition::read_blocking`] for a caller that has held a slot `since` then. Readers of
+    /// other partitions need that slot, so a bucket that does not answer soon is an error.
+    pub(crate) fn read_in_slot(
+        self: &Arc<Self>,
+        request: ReadRequest,
+        since: Instant,
+    ) -> Result<PartitionRead, ReadRefused> {
+        self.read_waiting(request, &|| BUCKET_WAIT_IN_SLOT.saturating_sub(since.elapsed()))
+    }
+
+    fn read_waiting(
+        self: &Arc<Self>,
+        request: ReadRequest,
+        patience: &dyn Fn() -> Duration,
+    ) -> Result<PartitionRead, ReadRefused> {
+        for _ in 0..=DOWNLOADS_PER_READ_MAX {
+            match self.with_log(|log| self.read_from(log, request))? {
+                Some(read) => return Ok(read),
+                None if self.is_remote(request.offset) => {
+                    self.load_remote_blocking(request, patience())?;
+                }
+                None => {}
+            }
+        }
+        Err(ErrorCode::KafkaStorageError.into())
     }
 
     /// Where the key index has these hashes. Waits for the disk on the calling thread.
     pub(crate) fn look_up_keys(&self, hashes: &[u64], offsets: Range<i64>) -> Candidates {
-        self.log().look_up_keys(hashes, offsets, IndexShape::default())
+        let found = self.log().look_up_keys(hashes, offsets.clone(), IndexShape::default());
+        // Afterwards, because of evictions meanwhile. The bucket has no key indexes.
+        match self.is_remote(offsets.start) {
+            true => Candidates::all(offsets.start..offsets.end.min(self.log().log_start_offset())),
+            false => found,
+        }
     }
 
     /// `None` if the read has missed the page cache and must not wait.
     fn read_from(
-        &self,
+        self: &Arc<Self>,
         log: &Log,
         request: ReadRequest,
     ) -> Result<Option<PartitionRead>, ReadRefused> {
@@ -93,7 +140,7 @@ impl Partition {
         let mut read = PartitionRead {
             high_watermark,
             last_stable_offset,
-            log_start_offset: log.log_start_offset(),
+            log_start_offset: self.log_start_offset(),
             next_offset: offset,
             ..PartitionRead::default()
         };
@@ -102,18 +149,39 @@ impl Partition {
             if reader != Reader::Follower && self.is_ahead_of_copy(end) {
                 return Ok(Some(read));
             }
+            if reader == Reader::Follower && self.is_before_local(end) {
+                return Err(ErrorCode::OffsetMovedToTieredStorage.into());
+            }
             read.diverging_epoch = self.divergence(end);
             if read.diverging_epoch.is_some() {
                 return Ok(Some(read));
             }
         }
-        match self.fill(&mut read, log, request, upper_bound) {
+        let filled = self.fill(&mut read, log, request, upper_bound);
+        // Afterwards: a read that meets an eviction finds the records behind the evicted ones.
+        let local_start = log.log_start_offset();
+        let log_start_offset = self.start_with(log, local_start).unwrap_or(0);
+        let code = ErrorCode::OffsetOutOfRange;
+        let out_of_range = ReadRefused { code, high_watermark, log_start_offset };
+        if (log_start_offset..local_start).contains(&offset) {
+            return match self.fill_remote(read, request)? {
+                RemoteOutcome::Read(read) => Ok(Some(read)),
+                RemoteOutcome::NotCached => Ok(None),
+                RemoteOutcome::ContinuesAt(offset) => {
+                    self.read_from(log, ReadRequest { offset, ..request })
+                }
+            };
+        }
+        match filled {
+            Ok(()) if offset < log_start_offset => Err(out_of_range),
             Ok(()) => Ok(Some(read)),
-            Err(LogReadError::OffsetOutOfRange { log_start_offset, .. }) => Err(ReadRefused {
-                code: ErrorCode::OffsetOutOfRange,
-                high_watermark,
-                log_start_offset,
-            }),
+            // The records have just come back from the bucket.
+            Err(LogReadError::OffsetOutOfRange { log_start_offset: before, .. })
+                if (log_start_offset..before).contains(&offset) =>
+            {
+                self.read_from(log, request)
+            }
+            Err(LogReadError::OffsetOutOfRange { .. }) => Err(out_of_range),
             Err(LogReadError::Storage(error)) if error.would_block() => Ok(None),
             // The reply has other records already. The client will ask for this partition again.
             Err(LogReadError::Storage(error))
@@ -126,7 +194,13 @@ impl Partition {
                     let partition = &self.topic_partition;
                     tracing::error!(%partition, %error, "cannot read the log");
                 }
-                Err(ErrorCode::KafkaStorageError.into())
+                // Clients report CORRUPT_MESSAGE to the application, but retry a storage error.
+                let is_told = matches!(
+                    (&error, reader, request.purpose),
+                    (StorageError::Corrupt { .. }, Reader::Consumer(_), ReadPurpose::Fetch(_))
+                );
+                Err(if is_told { ErrorCode::CorruptMessage } else { ErrorCode::KafkaStorageError }
+                    .into())
             }
         }
     }

@@ -49,7 +49,8 @@ impl Partition {
     /// Whether a follower's log with this end is a prefix of this log.
     pub(crate) fn has_prefix(&self, end: LogEnd) -> bool {
         let log_end_offset = self.log().log_end_offset();
-        is_prefix(end, log_end_offset, |epoch| self.end_for_follower(epoch))
+        !self.is_before_local(end)
+            && is_prefix(end, log_end_offset, |epoch| self.end_for_follower(epoch))
     }
 
     /// Estimates the bytes available to a reader at `offset`. Cheap; used for `min_bytes`.
@@ -65,7 +66,8 @@ impl Partition {
     /// Estimates the bytes between two offsets. Does not wait for the disk: a segment whose index
     /// is not in the page cache counts whole.
     pub(crate) fn bytes_between(&self, offset: i64, end_offset: i64) -> u64 {
-        cached_only(|| self.log().bytes_between(offset, end_offset))
+        self.remote_bytes_from(offset)
+            + cached_only(|| self.log().bytes_between(offset, end_offset))
     }
 
     /// Wakes `waiter` when consumers can read more, until it is dropped.
@@ -120,10 +122,41 @@ impl Partition {
         }
     }
 
+    /// Answers ListOffsets from this replica's own log and the bucket, whatever its role, and
+    /// including records that are not committed. For tools that compare replicas.
+    pub(crate) fn list_own_offset(
+        self: &Arc<Self>,
+        timestamp: i64,
+    ) -> Result<Option<TimestampedOffset>, ErrorCode> {
+        let log = self.log();
+        let at = |offset, leader_epoch: Option<i32>| {
+            let leader_epoch = leader_epoch.unwrap_or(-1);
+            Ok(Some(TimestampedOffset { offset, timestamp: -1, leader_epoch }))
+        };
+        let found = match timestamp {
+            outcome::LATEST => return at(log.log_end_offset(), Some(self.leader_epoch())),
+            outcome::EARLIEST => {
+                let start = self.known_start().ok_or(ErrorCode::OffsetNotAvailable)?;
+                return at(start, self.epoch_at(start));
+            }
+            outcome::EARLIEST_LOCAL => {
+                let start = log.log_start_offset().max(self.log_start_offset());
+                return at(start, self.epoch_at(start));
+            }
+            outcome::MAX_TIMESTAMP => self.with_log(|log| log.offset_of_max_timestamp()),
+            ..0 => {
+                let offset = self.tiered_offset(timestamp);
+                return offset.map_or(Ok(None), |offset| at(offset, self.epoch_at(offset)));
+            }
+            timestamp => self.with_log(|log| log.offset_for_timestamp(timestamp)),
+        };
+        self.with_remote_time(timestamp, found.map_err(|_| ErrorCode::KafkaStorageError)?)
+    }
+
     /// Answers ListOffsets for one partition. `timestamp` is a time or one of the special values -1
-    /// to -6. A time and -3 wait for the disk on the calling thread.
+    /// to -6. A time and -3 wait for the disk and the bucket on the calling thread.
     pub(crate) fn list_offset(
-        &self,
+        self: &Arc<Self>,
         timestamp: i64,
         isolation: Isolation,
     ) -> Result<Option<TimestampedOffset>, ErrorCode> {
@@ -149,13 +182,19 @@ impl Partition {
                 return Ok(Some(at(end, self.log().leader_epoch_for_offset(end - 1))));
             }
             outcome::LATEST => return Ok(Some(at(end, Some(self.leader_epoch())))),
-            outcome::EARLIEST | outcome::EARLIEST_LOCAL => {
-                let start = self.log().log_start_offset();
-                return Ok(Some(at(start, self.log().leader_epoch_for_offset(start))));
+            outcome::EARLIEST => {
+                let start = self.known_start().ok_or(ErrorCode::OffsetNotAvailable)?;
+                return Ok(Some(at(start, self.epoch_at(start))));
+            }
+            outcome::EARLIEST_LOCAL => {
+                let start = self.log().log_start_offset().max(self.log_start_offset());
+                return Ok(Some(at(start, self.epoch_at(start))));
             }
             outcome::MAX_TIMESTAMP => self.with_log(|log| log.offset_of_max_timestamp()),
-            // There is no tiered storage, so neither a last tiered offset nor a pending upload.
-            ..0 => return Ok(None),
+            ..0 => {
+                let offset = self.tiered_offset(timestamp);
+                return Ok(offset.map(|offset| at(offset, self.epoch_at(offset))));
+            }
             timestamp => self.with_log(|log| log.offset_for_timestamp(timestamp)),
         };
         let found = found.map_err(|error| {
@@ -163,11 +202,21 @@ impl Partition {
             tracing::error!(%partition, %error, "cannot search by timestamp");
             ErrorCode::KafkaStorageError
         })?;
-        let found = found.filter(|found| found.offset < end);
+        let found = self.with_remote_time(timestamp, found)?.filter(|found| found.offset < end);
         if found.is_none() && !is_settled {
             return Err(ErrorCode::OffsetNotAvailable);
         }
         Ok(found)
+    }
+
+    /// The last offset that is uploaded (-5), or the first that is not (-6), of a tiered topic.
+    fn tiered_offset(&self, timestamp: i64) -> Option<i64> {
+        let start = self.known_start().filter(|_| self.tiering().is_enabled)?;
+        let end = self.pointer().map_or(start, |pointer| pointer.end_offset.max(start));
+        match timestamp {
+            outcome::LATEST_TIERED => (end > start).then_some(end - 1),
+            _ => Some(end),
+        }
     }
 
     fn has_caught_up_with_its_epoch(&self) -> bool {
@@ -185,6 +234,9 @@ impl Partition {
         &self,
         leader_epoch: i32,
     ) -> Result<(i32, i64), ErrorCode> {
+        if let Some(end) = self.end_of_evicted_epoch(leader_epoch) {
+            return Ok(end);
+        }
         self.open_epoch_of_copy(leader_epoch).unwrap_or_else(|| Ok(self.end_of_epoch(leader_epoch)))
     }
 

@@ -54,7 +54,7 @@ impl Partition {
         // Held as in an append: a new leadership forgets the guards of earlier ones.
         let role = self.role.read();
         let log = self.log();
-        let log_start_offset = log.log_start_offset();
+        let log_start_offset = self.log_start_offset();
         self.check_takes(&role, ACKS_ALL)
             .map_err(|code| AppendRefused::new(code, log_start_offset))?;
         log.first_write(&write)

@@ -5,7 +5,8 @@
 use std::sync::Arc;
 
 use ottla_common::acl::{
-    Access, AclOperation, CLUSTER_NAME, Requester, ResourceType, SUBJECT_PREFIX, Verdict,
+    Access, AclOperation, CLUSTER_NAME, LoginGroups, Requester, ResourceType, SUBJECT_PREFIX,
+    Verdict,
 };
 use ottla_common::audit::{AuditKind, shortened};
 use ottla_common::http::HttpRequest;
@@ -32,6 +33,7 @@ pub(super) struct Authorized {
     parts: Arc<RegistryParts>,
     image: Arc<MetadataImage>,
     principal: Principal,
+    groups: Arc<LoginGroups>,
     request: HttpRequest,
     deadline: Instant,
 }
@@ -67,10 +69,11 @@ impl Authorized {
     pub(super) fn new(
         parts: Arc<RegistryParts>,
         principal: Principal,
+        groups: Arc<LoginGroups>,
         request: HttpRequest,
     ) -> Self {
         let (image, deadline) = (parts.image.load(), Instant::now() + REQUEST_TIMEOUT);
-        Self { parts, image, principal, request, deadline }
+        Self { parts, image, principal, groups, request, deadline }
     }
 
     /// Writes a change that has been made to the audit log.
@@ -83,7 +86,7 @@ impl Authorized {
     }
 
     fn requester(&self) -> Requester<'_> {
-        Requester { principal: &self.principal, host: self.request.peer.ip() }
+        Requester { principal: &self.principal, groups: &self.groups, host: self.request.peer.ip() }
     }
 
     fn decide(&self, authorizer: &Authorizer, asked: &Asked) -> Verdict<'_> {

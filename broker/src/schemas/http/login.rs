@@ -6,6 +6,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_common::acl::LoginGroups;
 use ottla_common::clock::wall_time_ms;
 use ottla_common::config::Secret;
 use ottla_common::http::{Credentials, HttpRequest};
@@ -46,27 +47,29 @@ impl HttpLogins {
         Self { guard, verified: Mutex::default(), checks: Arc::new(Semaphore::new(CHECKS_MAX)) }
     }
 
+    /// With its groups.
     pub(super) async fn principal(
         &self,
         parts: &Arc<RegistryParts>,
         request: &HttpRequest,
-    ) -> Result<Principal, ApiError> {
+    ) -> Result<(Principal, Arc<LoginGroups>), ApiError> {
         let secured_as = &parts.config.registry.secured_as;
         let Some(listener) = parts.logins.authenticator.listener(secured_as) else {
-            return self.without_sasl(parts, request);
+            return Ok((self.without_sasl(parts, request)?, Arc::default()));
         };
         let (mechanism, result) = match request.credentials() {
             Some(Credentials::Basic { user, password }) => {
-                ("Basic", self.verify(parts, request, user, password).await)
+                let verified = self.verify(parts, request, user, password).await;
+                ("Basic", verified.map(|principal| (principal, Arc::default())))
             }
             Some(Credentials::Bearer(token)) => {
                 let login = listener.verify_token(token.expose(), wall_time_ms());
-                ("Bearer", login.map(|login| login.principal))
+                ("Bearer", login.map(|login| (login.principal, login.groups)))
             }
             None => return Err(unauthorized("Log in with a user and a password, or a token.")),
         };
         let failure = match result {
-            Ok(principal) => return Ok(principal),
+            Ok(found) => return Ok(found),
             Err(failure) => failure,
         };
         let connection = &connection_of(parts, request);

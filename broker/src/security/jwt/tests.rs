@@ -1,10 +1,14 @@
 //! Tokens of a provider with a fresh EC key. The tokens beside this file were signed by OpenSSL
 //! with keys that were then thrown away.
 
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::hmac;
 use ring::rand::SystemRandom;
-use ring::signature::{EcdsaKeyPair, EcdsaSigningAlgorithm, KeyPair};
-use serde_json::json;
+use ring::signature::{self, EcdsaKeyPair, EcdsaSigningAlgorithm, KeyPair};
+use serde_json::{Value, json};
+
+use ottla_metadata::config::MechanismKind;
 
 use super::*;
 
@@ -121,4 +125,31 @@ fn times_are_required_and_checked_within_the_clock_skew() {
     assert!(
         provider.with("exp", Value::Null).is_err() && provider.with("sub", json!(" ")).is_err()
     );
+}
+
+#[test]
+fn the_configs_choose_the_subject_and_the_clock_skew() {
+    let settings = [
+        ("node.id", "1"),
+        ("log.dirs", "/data"),
+        ("listeners", "SASL_PLAINTEXT://127.0.0.1:1"),
+        ("security.inter.broker.protocol", "SASL_PLAINTEXT"),
+        ("sasl.enabled.mechanisms", "OAUTHBEARER"),
+        ("sasl.oauthbearer.jwks.endpoint.url", "file:/keys"),
+        ("sasl.oauthbearer.expected.audience", "ottla"),
+        ("sasl.oauthbearer.expected.issuer", "issuer"),
+        ("sasl.oauthbearer.clock.skew.seconds", "1"),
+        ("sasl.oauthbearer.sub.claim.name", "mail"),
+    ];
+    let config = ottla_metadata::config::BrokerConfig::from_properties(settings).unwrap();
+    let kind = &config.sasl.listeners["SASL_PLAINTEXT"].mechanisms[0].kind;
+    let MechanismKind::OauthBearer(oauth) = kind else { panic!("{kind:?}") };
+    let (provider, mut claims) = (Provider::p256(), claims());
+    let verify =
+        |claims: &Value| provider.keys.verify(&provider.token("ES256", claims), oauth, NOW_MS);
+    assert!(verify(&claims).is_err());
+    claims["mail"] = json!("alice@example.org");
+    assert!(verify(&claims).is_ok());
+    claims["exp"] = json!(990);
+    assert_eq!(verify(&claims), Err(JwtError::Expired));
 }

@@ -205,7 +205,9 @@ impl Shared {
     /// The part of a log before `end_offset` that is due for a pass.
     fn due_part(&self, log: &Log, end_offset: i64, now_ms: i64) -> Option<Cleanable> {
         let config = log.config();
-        if !config.cleanup_compact || !log.cleaning().is_available(self.clock.monotonic_ms()) {
+        // Tombstones must stay while the values that they delete are in the bucket.
+        let compacts = config.cleanup_compact && !log.is_evicted();
+        if !compacts || !log.cleaning().is_available(self.clock.monotonic_ms()) {
             return None;
         }
         let rules = CompactionRules {

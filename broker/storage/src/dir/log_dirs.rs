@@ -50,6 +50,7 @@ pub struct LogDir {
     has_unclean: AtomicBool,
     /// The previous run closed all logs in it.
     was_clean: AtomicBool,
+    is_cordoned: AtomicBool,
     /// Held while the directory is in use.
     lock: Mutex<Option<FileLock>>,
     /// For syncing many logs with one `syncfs`; `None` where that is not reliable.
@@ -96,6 +97,7 @@ impl LogDir {
             has_unclean: AtomicBool::new(false),
             read_slots: Arc::new(Semaphore::new(crate::limits::DISK_READS_MAX)),
             was_clean: AtomicBool::new(false),
+            is_cordoned: AtomicBool::new(false),
             lock: Mutex::new(Some(lock)),
             journal: Journal::new(file_system, path, volume.clone()),
             volume,
@@ -104,6 +106,15 @@ impl LogDir {
             reserve,
             trash: Trash::open(file_system, path),
         })
+    }
+
+    /// A cordoned directory gets a new log only if no other is online.
+    pub fn set_cordoned(&self, is_cordoned: bool) {
+        self.is_cordoned.store(is_cordoned, Ordering::Relaxed);
+    }
+
+    pub fn is_cordoned(&self) -> bool {
+        self.is_cordoned.load(Ordering::Relaxed)
     }
 
     /// A read that misses the page cache holds one of these while it waits for the disk.
@@ -288,6 +299,12 @@ impl LogDir {
     /// If the disk fails; the directory is offline then.
     pub(crate) fn empty_journal(self: &Arc<Self>) -> Result<(), StorageError> {
         self.retire_journal_through(u64::MAX)
+    }
+
+    /// [`LogDir::empty_journal`], slowly enough that clients do not notice.
+    pub(crate) fn empty_journal_gently(self: &Arc<Self>) -> Result<(), StorageError> {
+        self.check_online()?;
+        self.journal.retire_gently(u64::MAX).inspect_err(|error| self.fail(error))
     }
 
     /// Total and usable bytes of the volume.

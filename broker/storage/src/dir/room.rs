@@ -21,10 +21,16 @@ impl LogDir {
     /// Empties the trash, spare replicas first, while space is low.
     pub(crate) fn free_trash(&self) {
         // A quota, or a large preallocation, fails on a volume that seems to have room.
-        let mut lacking = self.lacking_bytes().max(u64::from(self.space().take_refusal()));
+        let refusal = u64::from(self.space().take_refusal());
+        let removed_files = self.file_system().background();
+        if refusal > 0 || self.lacking_bytes() > 0 || self.space().is_short() {
+            removed_files.free_all();
+        }
+        let mut lacking = self.lacking_bytes().max(refusal);
         while lacking > 0
             && let Some(freed) = self.trash().free_oldest()
         {
+            removed_files.free_all();
             // Some file systems report freed space late.
             lacking = lacking.saturating_sub(freed).min(self.lacking_bytes());
         }

@@ -14,14 +14,15 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use ottla_common::platform::platform;
-use parking_lot::Mutex;
 use rustix::io::Errno;
 
 use super::activity::{BegunCall, DiskActivity};
+use super::background::{BackgroundWork, RemovedFile};
 use super::folder_names::parse_folder;
 use super::open_files::{OpenFiles, Slot};
 use super::page_cache;
 use super::sync_times::SyncTimes;
+use super::write_back::WriteBack;
 use crate::error::is_too_many_open;
 
 /// Linux's `IOV_MAX`: one `pwritev` call takes no more buffers.
@@ -102,6 +103,7 @@ pub struct FileSystem {
     /// Of all disks together.
     sync_times: Arc<SyncTimes>,
     activity: Arc<DiskActivity>,
+    background: Arc<BackgroundWork>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -126,13 +128,17 @@ impl FileSystem {
         &self.sync_times
     }
 
-    /// A copy that counts its calls apart from those of other copies.
+    /// A copy that keeps its calls and its background work apart from those of other copies.
     pub(crate) fn for_one_disk(&self) -> Self {
-        Self { activity: Arc::default(), ..self.clone() }
+        Self { activity: Arc::default(), background: Arc::default(), ..self.clone() }
     }
 
     pub(crate) fn activity(&self) -> &DiskActivity {
         &self.activity
+    }
+
+    pub(crate) fn background(&self) -> &BackgroundWork {
+        &self.background
     }
 
     fn begin_call(&self) -> BegunCall<'_> {
@@ -159,8 +165,8 @@ impl FileSystem {
             options.open(path)
         })?;
         let slot = self.open_files.admit(file);
-        let has_failed_sync = Mutex::new(false);
-        Ok(DataFile { slot, path: path.to_owned(), file_system: self.clone(), has_failed_sync })
+        let write_back = Arc::new(WriteBack::new(slot.clone(), self.activity.clone()));
+        Ok(DataFile { slot, path: path.to_owned(), file_system: self.clone(), write_back })
     }
 
     /// [`FileSystem::open`] for writes that bypass the page cache, if the file system offers that.
@@ -285,20 +291,48 @@ impl FileSystem {
         std::fs::rename(from, to)
     }
 
-    /// Removes a file, if it exists. Refuses to remove records.
+    /// Removes a file, if it exists. Refuses to remove records. The space of a large segment
+    /// returns a little later, or with [`BackgroundWork::free_all`].
     pub fn remove(&self, path: &Path) -> io::Result<()> {
         refuse_records(path)?;
         let _call = self.begin_call();
         self.before(FileOperation::Remove, path)?;
-        match std::fs::remove_file(path) {
+        match self.unlink(path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
             _ => Ok(()),
+        }
+    }
+
+    fn unlink(&self, path: &Path) -> io::Result<()> {
+        // Only on local file systems: NFS and FUSE rename a file that is removed while it is open,
+        // and then its folder cannot be removed.
+        let held = RemovedFile::hold(path).filter(|_| platform().can_sync_volume(path));
+        std::fs::remove_file(path)?;
+        if let Some(held) = held {
+            self.background.free_later(held);
+        }
+        Ok(())
+    }
+
+    /// Removes the files in a folder and below it, without following links. The caller removes the
+    /// folder, and meets any error again.
+    fn unlink_all(&self, folder: &Path) {
+        if folder.is_symlink() {
+            return;
+        }
+        for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
+            if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+                self.unlink_all(&entry.path());
+            } else {
+                let _ = self.unlink(&entry.path());
+            }
         }
     }
 
     /// Removes a folder with its content, if it exists.
     pub(super) fn remove_folder(&self, path: &Path) -> io::Result<()> {
         self.before(FileOperation::Remove, path)?;
+        self.unlink_all(path);
         match std::fs::remove_dir_all(path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
             _ => Ok(()),
@@ -320,6 +354,9 @@ impl FileSystem {
         let _call = self.begin_call();
         self.before(FileOperation::SyncVolume, path)?;
         platform().sync_volume(folder)?;
+        if *self.activity.has_failed_write_back.lock() {
+            return Err(io::Error::other("a segment on this volume could not be written"));
+        }
         folder.sync_all()
     }
 
@@ -410,9 +447,7 @@ pub struct DataFile {
     slot: Arc<Slot>,
     path: PathBuf,
     file_system: FileSystem,
-    /// Held during a sync: the kernel reports lost data once, so of two concurrent calls only one
-    /// would get the error.
-    has_failed_sync: Mutex<bool>,
+    write_back: Arc<WriteBack>,
 }
 
 impl Drop for DataFile {
@@ -543,12 +578,18 @@ impl DataFile {
         buffers: &mut [IoSlice<'_>],
         end: u64,
     ) -> Result<(), AppendFailure> {
+        let bytes: u64 = buffers.iter().map(|buffer| buffer.len() as u64).sum();
         self.write_all_vectored_at(buffers, end).map_err(|source| {
             // A file that could not be opened was not written to.
             let is_undone =
                 is_too_many_open(&source) || self.slot.note_write(|| self.cut_records(end)).is_ok();
             AppendFailure { source, is_undone }
-        })
+        })?;
+        self.file_system.background.note_append(bytes);
+        if self.write_back.note_append(end..end + bytes) {
+            self.file_system.background.queue(&self.write_back);
+        }
+        Ok(())
     }
 
     pub(crate) fn has_unsynced_writes(&self) -> bool {
@@ -587,13 +628,7 @@ impl DataFile {
             Some(_) => self.length()?,
             None => 0,
         };
-        self.slot.note_sync(|| {
-            let (file, mut has_failed) = (self.handle()?, self.has_failed_sync.lock());
-            if *has_failed {
-                return Err(io::Error::other("an earlier sync of this file has failed"));
-            }
-            file.sync_data().inspect_err(|_| *has_failed = true)
-        })?;
+        self.slot.note_sync(|| self.write_back.sync(&*self.handle()?))?;
         if let Some(hook) = &self.file_system.hook {
             hook.synced(&self.path, length);
         }
@@ -606,6 +641,7 @@ impl DataFile {
             Some(_) => self.length().unwrap_or(0),
             None => 0,
         };
+        self.write_back.note_written();
         BegunSync { writes: self.slot.ended_writes(), length }
     }
 

@@ -211,6 +211,11 @@ impl Slot {
         state.file = state.file.take().or(file);
     }
 
+    /// The file, if it is open.
+    pub(crate) fn open_file(&self) -> Option<Arc<File>> {
+        self.state.lock().file.clone()
+    }
+
     /// Whether the file is closed and has lost its name. All its data was on disk, then.
     pub(crate) fn is_gone(&self) -> bool {
         let state = self.state.lock();

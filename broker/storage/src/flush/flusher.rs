@@ -226,6 +226,9 @@ impl Flusher {
                 let (name, dir) = (format!("flush-{number}"), dir.clone());
                 flusher.sync_threads.spawn(&name, Box::new(move || dir.run_syncs()))?;
             }
+            let disk = dir.queue.dir.file_system().clone();
+            let run = move || disk.background().run(disk.activity());
+            flusher.sync_threads.spawn("write-back", Box::new(run))?;
         }
         for committer in flusher.committers() {
             let (threads, same) = (&flusher.journal_threads, committer.clone());
@@ -265,6 +268,7 @@ impl Flusher {
         for dir in &self.dirs {
             dir.queue.queue.lock().stopping = true;
             dir.queue.changed.notify_all();
+            dir.queue.dir.file_system().background().stop();
         }
         self.sync_threads.join();
     }

@@ -38,7 +38,7 @@ const BULK_BYTES: usize = 32 * 1024;
 /// How often the committer's thread looks at a driver that commits by itself.
 const STALL_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
-/// How often the load is examined while the journal has segments to sync.
+/// How often the journal is examined while it has segments to sync.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// With each commit, `recent_commit_us` decays by one part in this many.
@@ -192,7 +192,7 @@ impl JournalCommitter {
     /// The thread that retires laps (syncs the segments with entries in a full journal file, so
     /// that the file can be reused) and prepares files, which takes much longer than a commit.
     pub(crate) fn run_maintenance(&self) {
-        let (journal, mut asked_at) = (self.dir.journal(), None);
+        let journal = self.dir.journal();
         loop {
             let mut work = self.work.lock();
             self.maintenance_due.wait_while(&mut work, |it| !it.is_maintaining && !it.is_stopping);
@@ -200,10 +200,7 @@ impl JournalCommitter {
                 return;
             }
             drop(work);
-            // After a pause the rate is not known yet, and counts as that of a burst.
-            let elapsed =
-                asked_at.replace(Instant::now()).map_or(Duration::ZERO, |at| at.elapsed());
-            if journal.plan_maintenance(elapsed, self.journal_bytes_max)
+            if journal.plan_maintenance()
                 && let Err(error) = journal.maintain()
             {
                 self.dir.fail(&error);
@@ -219,14 +216,13 @@ impl JournalCommitter {
             drop(work);
             if journal.needs_attention() {
                 self.work.lock().is_maintaining = true;
-            } else {
-                asked_at = None;
             }
         }
     }
 
     pub(crate) fn stop(&self) {
         self.work.lock().is_stopping = true;
+        self.dir.journal().hurry_for_good();
         self.commit_due.notify_all();
         self.maintenance_due.notify_all();
     }

@@ -32,6 +32,9 @@ pub(crate) fn paths(dir: &Path) -> [PathBuf; 2] {
 /// commits, is thus never one that the file system has allocated and not written.
 pub(crate) const FILE_BYTES_MIN: u64 = COMMIT_BYTES_MAX as u64;
 
+/// A file shrinks in steps, between which commits get the disk.
+const SHRINK_STEP_BYTES: u64 = 8 * 1024 * 1024;
+
 /// How often each size is written to measure the disk.
 const PROBES: usize = if cfg!(test) { 1 } else { 5 };
 
@@ -84,8 +87,11 @@ impl JournalFile {
     pub(crate) fn shrink(&mut self, size_max: u64) -> io::Result<()> {
         let size = std::mem::take(&mut self.used).max(self.size / 2).min(size_max);
         let size = size.max(FILE_BYTES_MIN).next_multiple_of(BLOCK_BYTES as u64);
-        self.size = size.min(self.size);
-        self.file.set_length(self.size)
+        while self.size > size {
+            self.size = size.max(self.size.saturating_sub(SHRINK_STEP_BYTES));
+            self.file.set_length(self.size)?;
+        }
+        Ok(())
     }
 
     /// Brings whole blocks from aligned memory to disk, at most at the end of the file.

@@ -18,12 +18,15 @@ const OWN_SYNC_COST: f64 = 1.5;
 /// Below this, system calls cost more than the disk does, whatever the measurements say.
 const BREAK_EVEN_BYTES_MIN: f64 = 32.0 * 1024.0;
 
-/// Commits are a burst while they take more than this share of the bandwidth, as a divisor.
-const BURST_DIVISOR: f64 = 16.0;
-
-/// Outside of bursts a segment is synced with this many times the break-even size. Less would
-/// waste syncs, and more would delay commits for longer.
+/// A segment is synced with this many times the break-even size. Less would waste syncs, and more
+/// would let the journal's files grow, which is slower than overwriting them.
 const STEP_FACTOR: f64 = 4.0;
+
+/// The longest that a lap's segments are synced one at a time: a checkpoint may be waiting.
+const GENTLE_TIME_MAX: Duration = Duration::from_secs(if cfg!(test) { 3600 } else { 5 });
+
+/// After this long without a commit, no client is likely to notice a sync of the whole volume.
+const IDLE_TIME: Duration = Duration::from_millis(if cfg!(test) { 60_000 } else { 100 });
 
 /// No smaller lap is retired before the next checkpoint.
 pub(super) const LAP_BYTES_MIN: u64 = 4 * COMMIT_BYTES_MAX as u64;
@@ -90,28 +93,26 @@ impl FlushHistory {
     }
 }
 
-/// What the journal holds and how fast it fills.
+/// What the current lap holds.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Backlog {
-    pub bytes_per_second: f64,
-    /// Of the current lap.
     pub bytes: u64,
     pub bytes_max: u64,
     pub segments: usize,
-    pub has_ended_lap: bool,
 }
 
 impl Backlog {
-    /// Whether to retire the oldest lap now. Syncing segments slows commits down, so during a burst
-    /// it waits until the journal is about to run out of room.
+    /// Whether the lap is worth a sync of each of its segments.
     pub(super) fn is_retirement_due(&self, disk: &DiskSpeed) -> bool {
-        let is_burst = self.bytes_per_second * disk.seconds_per_byte * BURST_DIVISOR > 1.0;
-        if self.has_ended_lap {
-            // Without a current lap, commits find no file.
-            return !is_burst || self.bytes == 0 || self.bytes >= self.bytes_max / 2;
-        }
         let step = disk.break_even_bytes() * STEP_FACTOR;
-        !is_burst && self.bytes >= LAP_BYTES_MIN && self.bytes as f64 >= step * self.segments as f64
+        self.bytes >= LAP_BYTES_MIN && self.bytes as f64 >= step * self.segments as f64
+    }
+
+    /// Whether a retirement that began `elapsed` ago should sync its other segments all at once.
+    /// That is quicker than one at a time, but commits wait for all of it.
+    pub(super) fn needs_haste(&self, elapsed: Duration) -> bool {
+        let is_idle = self.bytes == 0 && elapsed >= IDLE_TIME;
+        is_idle || elapsed >= GENTLE_TIME_MAX || self.bytes >= self.bytes_max / 4 * 3
     }
 }
 
@@ -169,21 +170,25 @@ mod tests {
     }
 
     #[test]
-    fn segments_are_synced_after_a_burst_or_when_room_runs_out() {
-        let disk = disk(200., 500.);
-        let quiet = Backlog { bytes: 300 * MB, bytes_max: 500 * MB, segments: 6, ..<_>::default() };
-        let burst = Backlog { bytes_per_second: 200e6, ..quiet };
-        for (backlog, is_due) in [
-            (quiet, true),
-            (Backlog { bytes: MB, ..quiet }, false),
-            (Backlog { segments: 10_000, ..quiet }, false),
-            (Backlog { bytes: MB, has_ended_lap: true, ..quiet }, true),
-            (burst, false),
-            (Backlog { bytes: 100 * MB, has_ended_lap: true, ..burst }, false),
-            (Backlog { has_ended_lap: true, ..burst }, true),
-            (Backlog { bytes: 0, has_ended_lap: true, ..burst }, true),
+    fn a_lap_is_retired_when_it_has_enough_for_each_segment() {
+        let lap = Backlog { bytes: 30 * MB, bytes_max: 500 * MB, segments: 6 };
+        let is_due = |backlog: Backlog| backlog.is_retirement_due(&disk(200., 500.));
+        assert!(is_due(lap));
+        assert!(!is_due(Backlog { bytes: MB, ..lap }));
+        assert!(!is_due(Backlog { segments: 1000, ..lap }));
+    }
+
+    #[test]
+    fn a_retirement_hurries_only_if_it_delays_nobody_or_has_no_choice() {
+        for (bytes, elapsed, needs_haste) in [
+            (0, Duration::ZERO, false),
+            (0, IDLE_TIME, true),
+            (100 * MB, IDLE_TIME, false),
+            (100 * MB, GENTLE_TIME_MAX, true),
+            (400 * MB, Duration::ZERO, true),
         ] {
-            assert_eq!(backlog.is_retirement_due(&disk), is_due, "{backlog:?}");
+            let backlog = Backlog { bytes, bytes_max: 500 * MB, segments: 1000 };
+            assert_eq!(backlog.needs_haste(elapsed), needs_haste, "{bytes} bytes, {elapsed:?}");
         }
     }
 }

@@ -26,6 +26,7 @@ use crate::segment::aborted_index::AbortedEntry;
 use crate::segment::batch_scan::{BatchScan, SEQUENTIAL_PIECE_BYTES, ScanError};
 use entry::{BatchMetadata, ProducerEntry};
 pub use snapshot_files::SnapshotFiles;
+pub(crate) use state::Producers;
 pub use state::{AppendChecks, ProducerBatch, ProducerState};
 pub use transactions::UnstableTransactions;
 use verification::{FirstWrite, PlannedWrite};
@@ -183,6 +184,13 @@ impl ProducerStateManager {
     /// Removes all snapshots.
     pub(crate) fn remove_snapshots(&mut self) -> Result<(), StorageError> {
         self.snapshots.remove_if(|_| true)
+    }
+
+    /// Gives an empty log, which starts at `offset`, the producers of the records before it.
+    pub(crate) fn seed(&mut self, offset: i64, producers: Producers) -> Result<(), StorageError> {
+        self.snapshots.write(offset, &producers)?;
+        self.state.replace(producers, 0);
+        Ok(())
     }
 
     /// Forgets all producers.

@@ -170,6 +170,12 @@ impl SegmentWriter {
         oldest
     }
 
+    /// Puts a closed segment before all others.
+    pub(crate) fn prepend(&mut self, segment: Arc<Segment>) {
+        let segments = std::iter::once(segment).chain(self.list.load().iter().cloned()).collect();
+        self.store(segments);
+    }
+
     /// Puts `segment` in the place of `sources`, which must be in the list next to one another.
     pub(crate) fn replace(&mut self, sources: &[Arc<Segment>], segment: Arc<Segment>) {
         let mut segments = self.list.load().to_vec();

@@ -6,6 +6,7 @@
 mod append;
 mod compaction;
 mod retention;
+mod tier;
 mod truncation;
 
 use std::sync::Arc;
@@ -25,7 +26,7 @@ use crate::segment::Segment;
 pub(crate) use append::follower_batches;
 pub use append::{AppendInfo, LeaderAppend};
 pub(crate) use compaction::ReplacedSegments;
-pub(crate) use retention::RetentionLimits;
+pub use retention::RetentionLimits;
 
 #[derive(Debug)]
 pub(crate) struct LogWriter {

@@ -19,8 +19,27 @@ use crate::log::inventory_entry::entry_of;
 use crate::log::sync::BegunCheckpoint;
 
 impl LogManager {
-    /// Writes recovery points, high watermarks and log start offsets (each minute).
+    /// Both parts of a checkpoint (each minute).
     pub fn checkpoint(&self) {
+        self.empty_journals();
+        self.write_checkpoints();
+    }
+
+    /// Lets recovery points advance: they never pass records that are only in a journal. Under load
+    /// this takes seconds, so it may run beside [`LogManager::housekeeping`].
+    pub fn empty_journals(&self) {
+        for dir in self.dirs.iter().filter(|dir| dir.is_responsive()) {
+            // A directory that fails reports that by itself.
+            if dir.empty_journal_gently().is_ok() {
+                dir.journal().shrink();
+                // A write error pauses the journal. Each checkpoint gives it another try.
+                dir.journal().resume();
+            }
+        }
+    }
+
+    /// Writes recovery points, high watermarks and log start offsets.
+    pub fn write_checkpoints(&self) {
         for dir in self.dirs.iter().filter(|dir| dir.is_responsive()) {
             let directory = dir.path().display();
             let key = format!("checkpoint/{directory}");
@@ -37,11 +56,6 @@ impl LogManager {
 
     /// If files have to be written for many logs, the volume is synced once for all of them.
     fn checkpoint_dir(&self, dir: &Arc<LogDir>) -> Result<(), StorageError> {
-        // Recovery points never pass records that are only in the journal.
-        dir.empty_journal()?;
-        dir.journal().shrink();
-        // A write error pauses the journal. Each checkpoint gives it another try.
-        dir.journal().resume();
         let logs = self.logs_in(dir);
         // `many` are the logs with a leader epoch file to write, which may share one sync. `few`
         // are all the others, whatever their number; each syncs its own files.

@@ -2,7 +2,7 @@
 //! deleted files, and the trash.
 
 use std::collections::HashSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
@@ -12,6 +12,7 @@ use super::super::log::Log;
 use super::LogManager;
 use crate::dir::log_dirs::LogDir;
 use crate::disk::discard;
+use crate::disk::files::FileSystem;
 use crate::error::StorageError;
 
 impl LogManager {
@@ -114,6 +115,12 @@ impl LogManager {
         }
     }
 
+    /// That of the folder's directory, whose thread frees large files in steps.
+    fn file_system_of(&self, folder: &Path) -> &FileSystem {
+        let dir = self.dirs.iter().find(|dir| folder.parent() == Some(dir.path()));
+        dir.map_or(&self.config.file_system, |dir| dir.file_system())
+    }
+
     fn remove_deleted_folders(&self, now_ms: i64) {
         let is_full = |dir: &&Arc<LogDir>| dir.space().is_short() || dir.lacking_bytes() > 0;
         let full: Vec<_> = self.dirs.iter().filter(is_full).map(|dir| dir.path()).collect();
@@ -139,7 +146,7 @@ impl LogManager {
             }
         }
         // Keeps those that were removed. The others are tried again next time.
-        due.retain(|path| match discard::remove_deleted(&self.config.file_system, path) {
+        due.retain(|path| match discard::remove_deleted(self.file_system_of(path), path) {
             Ok(()) => true,
             Err(error) => {
                 warn!(folder = %path.display(), %error, "cannot remove a deleted log");

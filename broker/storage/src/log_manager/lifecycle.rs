@@ -165,8 +165,9 @@ impl LogManager {
         Ok(Arc::new(log))
     }
 
-    /// The directory for a new log: the one that has its folder, or else the one that was chosen
-    /// for it, or else the one with the fewest logs among those that are not stalled or full.
+    /// The directory for a new log: the one that has its folder. Else, of those that are not
+    /// cordoned, the one that was chosen for it, or else the one with the fewest logs among those
+    /// that are not stalled or full.
     fn choose_dir(&self, topic_partition: &TopicPartition) -> Result<Arc<LogDir>, StorageError> {
         let name = topic_partition.to_string();
         let logs = self.logs.read();
@@ -179,7 +180,7 @@ impl LogManager {
             let is_there = self.config.file_system.exists(&dir.path().join(&name));
             let count = logs.online.count_in(dir);
             let is_other = preferred.is_none_or(|preferred| preferred != dir.path());
-            (!is_there, is_other, dir.health().condition().is_failing(), count)
+            (!is_there, dir.is_cordoned(), is_other, dir.health().condition().is_failing(), count)
         });
         best.cloned().ok_or(StorageError::NoDirectory { what: name })
     }

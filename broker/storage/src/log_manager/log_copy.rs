@@ -25,6 +25,9 @@ impl Log {
         max_bytes: usize,
         now_ms: i64,
     ) -> Result<usize, CopyError> {
+        if source.is_evicted() {
+            self.set_evicted(true)?;
+        }
         self.truncate_to_common(source)?;
         let offset = self.log_end_offset();
         let read = source.read(LogReadRequest {
@@ -47,7 +50,11 @@ impl Log {
         let size = bytes.len();
         self.append_as_follower(bytes, now_ms)?;
         self.set_high_watermark(source.high_watermark());
-        self.advance_log_start_offset(source.log_start_offset().min(self.high_watermark()))?;
+        // The copy evicts later, where its own segments end. Downloads could not continue a log
+        // that starts inside of a segment, and no snapshot would have the producers there.
+        if !source.is_evicted() {
+            self.advance_log_start_offset(source.log_start_offset().min(self.high_watermark()))?;
+        }
         Ok(size)
     }
 
@@ -55,6 +62,12 @@ impl Log {
     /// (KIP-101). Starts over if `source` has deleted the records that would come next.
     fn truncate_to_common(&self, source: &Log) -> Result<(), StorageError> {
         let from = source.offsets();
+        if self.log_end_offset() < from.start && source.is_evicted() {
+            // Transactions may have begun in the bucket, and their records may come back from it.
+            let (start, producers) = source.start_with_producers()?;
+            let leader_epoch = source.leader_epoch_for_offset(start).unwrap_or(-1);
+            return self.continue_at(start, leader_epoch, producers);
+        }
         if self.log_end_offset() < from.start {
             return self.truncate_fully_and_start_at(from.start);
         }

@@ -29,6 +29,11 @@ impl KnownBatches {
         self.newest_append = Some(first);
     }
 
+    /// The segment is complete. Later readers find its last batch in the file, and so check it.
+    pub(crate) fn forget_append(&mut self) {
+        self.newest_append = None;
+    }
+
     /// To be read before the file is, for [`KnownBatches::note_read_end`].
     pub(crate) fn version(&self) -> u64 {
         self.version

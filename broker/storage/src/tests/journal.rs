@@ -415,15 +415,49 @@ fn many_small_entries_end_a_lap_before_its_file_is_full() {
 }
 
 #[test]
-fn a_burst_syncs_no_segment_until_it_is_over() {
+fn a_checkpoint_syncs_one_segment_at_a_time_between_commits_and_a_truncation_all_at_once() {
+    /// Commits before each sync of a segment.
+    #[derive(Default)]
+    struct BusyProducer(Mutex<Option<Box<dyn Fn() + Send>>>, Faults);
+    impl std::fmt::Debug for BusyProducer {
+        fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+            f.write_str("BusyProducer")
+        }
+    }
+    impl FaultHook for BusyProducer {
+        fn before(&self, operation: FileOperation, path: &Path, length: usize) -> Verdict {
+            if operation == FileOperation::SyncData && path.extension() == Some("log".as_ref()) {
+                self.0.lock().iter().for_each(|commit| commit());
+            }
+            self.1.before(operation, path, length)
+        }
+    }
+    let (dir, hook) = (folder(), Arc::new(BusyProducer::default()));
+    let broker = Arc::new(Journaled::open(dir.path(), FileSystem::with_hook(hook.clone())));
+    (0..6).for_each(|partition| broker.create(partition));
+    broker.maintain();
+    let (log_dir, same) = (broker.manager.dirs()[0].clone(), broker.clone());
+    let syncs_of = |retire: &dyn Fn()| {
+        (0..5).for_each(|partition| broker.write(partition, NOW_MS));
+        hook.1.calls.lock().clear();
+        retire();
+        let count = |operation, suffix| hook.1.count(operation, suffix);
+        (count(FileOperation::SyncData, ".log"), count(FileOperation::SyncVolume, ""))
+    };
+    *hook.0.lock() = Some(Box::new(move || same.write(5, NOW_MS)));
+    assert_eq!(syncs_of(&|| log_dir.empty_journal_gently().unwrap()), (5, 0));
+    *hook.0.lock() = None;
+    let (_, volume_syncs) = syncs_of(&|| broker.log(0).truncate_to(0).unwrap());
+    assert_eq!(volume_syncs, usize::from(log_dir.syncing(5) == Syncing::Later));
+}
+
+#[test]
+fn a_full_lap_is_retired_at_once() {
     let (_dir, faults, broker) = start();
     let journal = broker.manager.dirs()[0].journal();
-    let is_due_after = |elapsed| journal.plan_maintenance(elapsed, JOURNAL_BYTES_MAX);
     // One file and a little of the other.
     (0..36).for_each(|round| broker.write(round % 3, NOW_MS));
-    assert!(journal.needs_attention() && !is_due_after(std::time::Duration::ZERO));
-    assert_eq!(faults.count(FileOperation::SyncData, ".log"), 0);
-    assert!(is_due_after(std::time::Duration::from_secs(1)));
+    assert!(journal.needs_attention() && journal.plan_maintenance());
     broker.maintain();
     assert_eq!(faults.count(FileOperation::SyncData, ".log"), 3);
     assert!(!journal.needs_attention());

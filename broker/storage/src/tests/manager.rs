@@ -128,6 +128,34 @@ fn a_new_log_inherits_nothing_from_a_deleted_one_of_its_name() {
 }
 
 #[test]
+fn the_large_segments_of_a_purged_log_are_freed_in_steps() {
+    let dir = folder();
+    let manager = LogManager::open(config(&[dir.path()]), NOW_MS).unwrap();
+    let background = manager.dirs()[0].file_system().background();
+    while background.held_files().is_none() {
+        std::thread::yield_now();
+    }
+    let log = create(&manager, 0, TopicId::random().unwrap());
+    let path = log.folder().join("00000000000000000099.log.deleted");
+    let reader = std::fs::File::create(path).unwrap();
+    reader.set_len(16 * 1024 * 1024).unwrap();
+    assert!(manager.delete(log.topic_partition()).unwrap());
+    manager.housekeeping(NOW_MS);
+    manager.housekeeping(NOW_MS + 60_000);
+    let is_local = ottla_common::platform::platform().can_sync_volume(dir.path());
+    assert_eq!(background.held_files(), Some(usize::from(is_local)));
+}
+
+#[test]
+fn no_sync_of_the_volume_succeeds_after_write_back_has_failed() {
+    let (dir, file_system) = (folder(), FileSystem::real());
+    let Some(volume) = crate::disk::volume::Volume::of(&file_system, dir.path()) else { return };
+    *file_system.activity().has_failed_write_back.lock() = true;
+    let error = volume.sync().unwrap_err().to_string();
+    assert!(error.contains("a segment on this volume"), "{error}");
+}
+
+#[test]
 fn a_log_without_a_topic_is_kept_and_not_served() {
     let dir = folder();
     let id = TopicId::random().unwrap();

@@ -3,6 +3,7 @@
 use ottla_common::types::{BrokerId, TopicId};
 
 use super::*;
+use crate::log::tier::RetentionLimits;
 use crate::log_manager::{LogManager, LogManagerConfig};
 
 struct Moved {
@@ -238,4 +239,19 @@ fn a_log_accepts_no_appends_if_its_copy_may_count() {
     let moved = moved.crash();
     assert_eq!(moved.log().log_end_offset(), 15);
     assert_eq!(moved.log().dir().path(), moved.dirs[1].path());
+}
+
+#[test]
+fn an_eviction_during_a_move_does_not_start_the_copy_inside_of_a_segment() {
+    let moved = Moved::begin();
+    let log = moved.log();
+    log.set_high_watermark(15);
+    moved.copy_all();
+    let limits = RetentionLimits { max_age_ms: None, max_bytes: Some(0) };
+    assert_eq!(log.evict(limits, 15, NOW_MS).unwrap(), 1);
+    append(&log, plain(3, NOW_MS)).unwrap();
+    log.set_high_watermark(18);
+    moved.copy_all();
+    assert!(moved.future().is_evicted());
+    assert_eq!(offsets_of(&moved.future()), Vec::from_iter(0..18));
 }

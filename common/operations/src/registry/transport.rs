@@ -57,9 +57,11 @@ impl Login {
         Self::Basic { user: user.to_owned(), password: password.to_owned() }
     }
 
-    async fn authorization(&self) -> Result<Option<String>, String> {
+    pub(crate) async fn authorization(&self) -> Result<Option<String>, String> {
         Ok(Some(match self {
             Self::None => return Ok(None),
+            // It has no password, and we do not speak HTTP's Negotiate.
+            Self::Sasl(SaslLogin { mechanism: SaslMechanism::Gssapi(_), .. }) => return Ok(None),
             Self::Basic { user, password } => basic_authorization(user, password),
             Self::Bearer(token) => format!("Bearer {}", token.trim()),
             Self::Sasl(SaslLogin {
@@ -77,10 +79,10 @@ impl Login {
 }
 
 #[derive(Debug)]
-struct Server {
+pub(crate) struct Server {
     /// Without a user, a password and a slash at the end.
-    url: String,
-    login: Login,
+    pub url: String,
+    pub login: Login,
 }
 
 #[derive(Debug)]
@@ -190,7 +192,7 @@ impl Transport {
     }
 }
 
-fn server(url: &str, login: &Login) -> Result<Server, RegistryError> {
+pub(crate) fn server(url: &str, login: &Login) -> Result<Server, RegistryError> {
     let (scheme, rest) = url.split_once("://").unwrap_or(("http", url));
     let (user_info, rest) = rest.rsplit_once('@').unwrap_or(("", rest));
     let scheme = scheme.to_ascii_lowercase();

@@ -106,10 +106,11 @@ pub enum Cause {
     Refused,
     PositionLost,
     Mirror,
+    Bucket,
 }
 
 impl Cause {
-    pub const ALL: [Self; 20] = [
+    pub const ALL: [Self; 21] = [
         Self::NobodyConsumes,
         Self::TooSlow,
         Self::PollInterval,
@@ -130,6 +131,7 @@ impl Cause {
         Self::Refused,
         Self::PositionLost,
         Self::Mirror,
+        Self::Bucket,
     ];
 
     /// For programs.
@@ -164,6 +166,7 @@ impl Cause {
             Self::Refused => ("refused", "Client refused or cannot get in"),
             Self::PositionLost => ("position_lost", "Position lost"),
             Self::Mirror => ("mirror", "Held up by a mirror"),
+            Self::Bucket => ("bucket", "The bucket fails"),
         }
     }
 }

@@ -3,6 +3,7 @@
 //! Causes in the cluster come first, because they also make applications look slow or stuck. An
 //! application's pace is blamed only if nothing else explains the lag.
 
+mod bucket;
 mod clients;
 mod coordinators;
 mod disks;
@@ -64,6 +65,7 @@ fn problems(evidence: &Evidence) -> Vec<Finding> {
         replicas::unavailable,
         clients::unreachable,
         mirrors::halted,
+        bucket::unreadable,
         mirrors::group_at_source,
         replicas::slow,
         position::lost,
@@ -95,6 +97,7 @@ fn problems(evidence: &Evidence) -> Vec<Finding> {
         position::at_risk,
         replicas::degraded,
         coordinators::troubled,
+        bucket::failing,
         disks::filling,
         clients::storm,
         clients::stranded,

@@ -431,11 +431,14 @@ impl Gathering<'_> {
         }
     }
 
-    /// Only Ottla has mirrors, and shows them to those who may describe the cluster.
+    /// Only Ottla has mirrors and a bucket, and shows them to those who may describe the cluster.
     async fn read_mirrors(&mut self) {
         let mut histories = self.evidence.brokers.values().filter_map(|it| it.history.as_ref());
         if histories.any(|history| history.is_privileged) {
-            match mirror::links(self.admin, self.time_limit).await {
+            let bucket = crate::bucket::BucketStatus::read(self.admin.cluster(), self.time_limit);
+            let (bucket, links) = tokio::join!(bucket, mirror::links(self.admin, self.time_limit));
+            self.evidence.bucket = bucket;
+            match links {
                 Ok(links) => self.evidence.mirrors = links,
                 Err(error) => {
                     self.evidence.blind_spots.push(format!("Mirrors were not checked ({error})."));

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::sasl_authenticate::{
     SaslAuthenticateRequest, SaslAuthenticateResponse,
@@ -13,10 +14,13 @@ use ottla_protocol::request::ApiRequest;
 use tokio::sync::{Mutex, MutexGuard, Semaphore};
 use tokio::time::{Instant, timeout};
 
-use super::super::bearer::BearerSource;
+use super::super::bearer::{BearerSource, first_message};
 use super::super::sasl::{SaslLogin, SaslMechanism};
 use super::super::transport::Shared;
 use super::{ClientError, Inner};
+use crate::kerberos::KerberosClient;
+use crate::net::host_of;
+use crate::oidc::OidcError;
 use crate::scram::client::ScramClient;
 use crate::scram::{ScramMechanism, random_nonce};
 
@@ -66,16 +70,23 @@ impl Inner {
         let mut renew_at = session.renew_at.lock().await;
         if renew_at.is_some_and(|at| at <= Instant::now()) {
             let mut unfinished = Unfinished(Some(&self.shared));
-            // Boxed, so that the futures of all requests stay small.
-            let next = Box::pin(self.log_in(&session.login)).await?;
+            let next = self.log_in(&session.login).await?;
             *renew_at = next.map(|at| at.max(Instant::now() + RENEWAL_INTERVAL_MIN));
             unfinished.0 = None;
         }
         Ok(Some(renew_at))
     }
 
-    /// Returns when to log in again, if the session has a lifetime.
-    async fn log_in(&self, login: &SaslLogin) -> Result<Option<Instant>, ClientError> {
+    /// Returns when to log in again, if the session has a lifetime. Boxed, so that the futures of
+    /// all requests stay small, and their types within the compiler's limit of nesting.
+    fn log_in<'a>(
+        &'a self,
+        login: &'a SaslLogin,
+    ) -> BoxFuture<'a, Result<Option<Instant>, ClientError>> {
+        Box::pin(self.exchange(login))
+    }
+
+    async fn exchange(&self, login: &SaslLogin) -> Result<Option<Instant>, ClientError> {
         self.handshake(login).await?;
         let began = Instant::now();
         let last = match &login.mechanism {
@@ -86,6 +97,7 @@ impl Inner {
             SaslMechanism::Scram(scram) | SaslMechanism::Token(scram) => {
                 self.scram(login, *scram).await?
             }
+            SaslMechanism::Gssapi(client) => Box::pin(self.kerberos(login, client)).await?,
             // Boxed, since the state of an HTTP request is large.
             SaslMechanism::OauthBearer(source) => Box::pin(self.bearer(login, source)).await?,
         };
@@ -133,8 +145,16 @@ impl Inner {
         login: &SaslLogin,
         source: &BearerSource,
     ) -> Result<SaslAuthenticateResponse, ClientError> {
-        let message = timeout(TOKEN_TIMEOUT, source.message(&login.user, &login.password)).await;
-        let message = message.unwrap_or_else(|_| Err("the provider sent no token in time".into()));
+        let message = if let Some(sign_on) = login.sign_on() {
+            match sign_on.access_token().await {
+                Ok(token) => Ok(first_message(&token, &[])),
+                Err(OidcError::Unavailable(reason)) => return Err(ClientError::NoToken { reason }),
+                Err(error) => Err(error.to_string()),
+            }
+        } else {
+            let asked = timeout(TOKEN_TIMEOUT, source.message(&login.user, &login.password)).await;
+            asked.unwrap_or_else(|_| Err("the provider sent no token in time".into()))
+        };
         let message = message.map_err(|reason| self.failure(login, reason))?;
         let response = self.authenticate(login, message).await?;
         if response.auth_bytes.is_empty() {
@@ -147,6 +167,26 @@ impl Inner {
         Err(self.failure(login, reason.to_owned()))
     }
 
+    async fn kerberos(
+        &self,
+        login: &SaslLogin,
+        client: &KerberosClient,
+    ) -> Result<SaslAuthenticateResponse, ClientError> {
+        let address = self.shared.address.clone();
+        let begun = client.begin(host_of(&address)).await;
+        let (mut handshake, mut message) = begun.map_err(|error| match error.is_transient {
+            true => ClientError::Connect { address, reason: error.reason },
+            false => self.failure(login, error.reason),
+        })?;
+        loop {
+            let response = self.authenticate(login, message).await?;
+            match handshake.answer(&response.auth_bytes).map_err(|it| self.failure(login, it))? {
+                Some(next) => message = next,
+                None => return Ok(response),
+            }
+        }
+    }
+
     fn failure(&self, login: &SaslLogin, reason: String) -> ClientError {
         let (subject, code) = (self.subject(login), ErrorCode::SaslAuthenticationFailed);
         ClientError::Refused { subject, code, message: Some(reason) }
@@ -155,9 +195,9 @@ impl Inner {
     async fn authenticate(
         &self,
         login: &SaslLogin,
-        message: String,
+        message: impl Into<Bytes>,
     ) -> Result<SaslAuthenticateResponse, ClientError> {
-        let auth_bytes = Bytes::from(message);
+        let auth_bytes = message.into();
         let request = SaslAuthenticateRequest { auth_bytes, ..SaslAuthenticateRequest::default() };
         let response = self.call(&request).await?;
         let code = ErrorCode::from_code(response.error_code);

@@ -28,6 +28,8 @@ pub(crate) struct Exposition {
     flushes: Durations,
     snapshots: Durations,
     leader_changes: u64,
+    handovers: u64,
+    failed_handovers: u64,
     failed_logins: u64,
     dropped_audit_lines: u64,
     disk_free_bytes: Option<u64>,
@@ -42,13 +44,18 @@ impl Exposition {
         let service = front_ends.service();
         let metrics = &service.options().metrics;
         let requests = RequestKind::ALL.map(|kind| (kind, metrics.requests(kind).get()));
+        // The view must end here. `figures` takes another, which would wait for a writer that waits
+        // for this one.
+        let status = service.status(&service.live().view());
         Self {
-            status: service.status(&service.live().view()),
+            status,
             members: service.members(),
             is_stalled: service.ensemble().is_stalled(),
             flushes: metrics.flushes.get(),
             snapshots: metrics.snapshots.get(),
             leader_changes: metrics.leader_changes.get(),
+            handovers: metrics.handovers.get(),
+            failed_handovers: metrics.failed_handovers.get(),
             failed_logins: service.options().login_log.failures(),
             dropped_audit_lines: service.options().login_log.dropped_lines(),
             disk_free_bytes: disk.free_bytes(),
@@ -136,6 +143,8 @@ impl Collector for Exposition {
         }
         for (name, help, count) in [
             ("leader_changes", "How often this member learnt of a leader", self.leader_changes),
+            ("handovers", "Kafka clients that a broker has taken", self.handovers),
+            ("failed_handovers", "Kafka clients that no broker took", self.failed_handovers),
             ("failed_logins", "Failed logins of clients and members", self.failed_logins),
             ("dropped_audit_lines", "Lines missing from the audit log", self.dropped_audit_lines),
         ] {

@@ -1,6 +1,6 @@
-//! The coordinator's responses to Kafka clients that have it in their `bootstrap.servers`: enough
-//! for them to find the brokers and continue there. No broker is asked; the data comes from the
-//! `Directory`, which is read from the znode tree.
+//! The coordinator's own responses to a Kafka client that no broker takes: enough for it to find
+//! the brokers and continue there. The data comes from the `Directory`, which is read from the
+//! znode tree.
 
 use std::collections::BTreeSet;
 
@@ -46,7 +46,8 @@ const DEFAULT_LISTENER: &str = "PLAINTEXT";
 #[derive(Clone, Copy)]
 pub(crate) struct ClusterView<'a> {
     pub directory: &'a Directory,
-    pub listener: Option<&'a str>,
+    /// `kafka.listener.name`.
+    pub listeners: &'a [String],
     pub version: i16,
 }
 
@@ -309,10 +310,10 @@ impl ClusterView<'_> {
     /// The endpoint at which clients reach a broker.
     fn endpoint(&self, id: BrokerId) -> Option<&Endpoint> {
         let endpoints = &self.directory.brokers.get(&id)?.endpoints;
-        let named = |name: &str| endpoints.iter().find(|endpoint| endpoint.listener == name);
-        match self.listener {
-            Some(name) => named(name),
-            None => named(DEFAULT_LISTENER).or(endpoints.first()),
+        let named = |name: &str| endpoints.iter().find(|it| it.listener.eq_ignore_ascii_case(name));
+        match self.listeners {
+            [] => named(DEFAULT_LISTENER).or(endpoints.first()),
+            names => names.iter().find_map(|name| named(name)),
         }
     }
 

@@ -1,6 +1,5 @@
-//! The APIs of the brokers, which the coordinator lists in its ApiVersions response although it
-//! serves only a few. kafkajs and kafka-python ask only their bootstrap server, and use its answer
-//! for all brokers.
+//! The APIs of the brokers, which the coordinator lists when it answers ApiVersions itself. kafkajs
+//! and kafka-python ask only their bootstrap server, and use its answer for all brokers.
 //!
 //! Coordinators may be upgraded before brokers, so a version belongs here only once the brokers of
 //! the previous release serve it. The APIs of client telemetry are left out: clients would send

@@ -110,6 +110,7 @@ fn put_answer(shape: &Shape, answer: Answer, out: &mut BytesMut) {
         }
         (_, Answer::Ephemerals(paths)) => paths.encode(out),
         (_, Answer::Token(token)) => put_slice(&token, out),
+        (Shape::Token, Answer::Done) => out.put_i32(-1),
         (_, Answer::Count(count)) => out.put_i32(i32::try_from(count).unwrap_or(i32::MAX)),
         (_, Answer::Identities(identities)) => put_identities(&identities, out),
         _ => {}

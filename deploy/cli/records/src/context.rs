@@ -6,16 +6,18 @@ use std::future::Future;
 use std::path::PathBuf;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use clap::Args;
 use ottla_client::admin::Admin;
 use ottla_client::cluster::{Cluster, ClusterOptions};
+use ottla_common::backoff::Backoff;
 use ottla_common::kafka_client::ClientError;
 
 use crate::output::{Output, misuse, refuse, warn_of};
 use crate::profiles;
-use crate::properties::Properties;
-use crate::waiting::{announced, watch};
+use crate::properties::{Properties, prepare_sign_on};
+use crate::waiting::{announce, announced, watch};
 use one_cluster::{Listed, Pair, Side};
 
 #[derive(Args, Debug)]
@@ -127,6 +129,17 @@ pub struct Context {
     profile: Option<PathBuf>,
     /// Where the addresses come from.
     origin: Pair,
+    pub(crate) sources: AddressSources,
+}
+
+/// Which sources name brokers or coordinators.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct AddressSources {
+    pub has_flags: bool,
+    pub has_variables: bool,
+    pub has_file: bool,
+    /// Whether the file was asked for, and so comes before the variables.
+    pub is_file_named: bool,
 }
 
 /// Runs a command on its own runtime.
@@ -182,6 +195,12 @@ impl Context {
             properties.warn_of_unused(&[]);
             return Err(misuse(format!("{} has no line bootstrap.servers=…", path.display())));
         }
+        let sources = AddressSources {
+            has_flags: !flags.is_empty(),
+            has_variables: !variables.is_empty(),
+            has_file: !file.is_empty(),
+            is_file_named: is_named,
+        };
         let mut origin = Pair::choose(flags, variables, file, is_named);
         if asks_members(coordinators.is_some(), &properties) {
             origin.ask_members_for_brokers();
@@ -194,6 +213,7 @@ impl Context {
             cluster_flags: arguments.cluster_flags(),
             profile,
             origin,
+            sources,
         })
     }
 
@@ -235,11 +255,14 @@ impl Context {
     }
 }
 
-/// Whether a client that knows no broker can get the brokers from coordinators.
+/// Whether a client that knows no broker can get the brokers from coordinators. With TLS or a
+/// login, that needs a coordinator's port that has TLS exactly if the brokers do.
 fn asks_members(has_flag: bool, properties: &Properties) -> bool {
-    let protocol = properties.text("security.protocol", "PLAINTEXT");
+    let protocol = properties.text("security.protocol", "PLAINTEXT").trim().to_ascii_uppercase();
+    let members_have_tls =
+        properties.text("coordinator.ssl.enable", "").trim().eq_ignore_ascii_case("true");
     let is_named = has_flag || properties.get("coordinator.connect").is_some();
-    is_named && protocol.trim().eq_ignore_ascii_case("PLAINTEXT")
+    is_named && (protocol == "PLAINTEXT" || protocol.ends_with("SSL") == members_have_tls)
 }
 
 /// How commands connect to a cluster.
@@ -254,12 +277,37 @@ pub async fn connect(
     bootstrap_servers: &[String],
     options: ClusterOptions,
 ) -> anyhow::Result<Cluster> {
+    connect_within(bootstrap_servers, options, Duration::ZERO).await
+}
+
+/// Like [`connect`], but tries again for `timeout` while no broker can be reached.
+pub(crate) async fn connect_within(
+    bootstrap_servers: &[String],
+    options: ClusterOptions,
+    timeout: Duration,
+) -> anyhow::Result<Cluster> {
     if let Some(exposure) = options.client.security.exposure(bootstrap_servers) {
         eprintln!("Warning: {exposure}");
     }
+    let prepared = prepare_sign_on(&options.client.security);
+    announced(|| "the identity provider".to_owned(), prepared).await?;
     let has_login = options.client.security.sasl.is_some();
     let subject = || format!("an answer from {}", bootstrap_servers.join(","));
-    let connected = announced(subject, Cluster::connect(bootstrap_servers, options)).await;
+    let started = Instant::now();
+    let mut backoff = Backoff::new(options.retry_backoff_ms, options.retry_backoff_max_ms);
+    let mut connected =
+        announced(subject, Cluster::connect(bootstrap_servers, options.clone())).await;
+    if let Err(ClientError::NoBootstrapServer { reason }) = &connected
+        && started.elapsed() < timeout
+    {
+        announce(&format!("a broker, for up to {timeout:?}: {reason}"));
+    }
+    while matches!(connected, Err(ClientError::NoBootstrapServer { .. }))
+        && let Some(left) = timeout.checked_sub(started.elapsed())
+    {
+        tokio::time::sleep(backoff.next_without_jitter().min(left)).await;
+        connected = Cluster::connect(bootstrap_servers, options.clone()).await;
+    }
     connected.inspect(|cluster| watch(cluster.clone())).map_err(|error| match error {
         ClientError::NoBootstrapServer { reason } => anyhow::anyhow!(
             "{reason} (--bootstrap-server names other addresses, \"ottla dev\" starts a cluster)"
@@ -269,6 +317,9 @@ pub async fn connect(
             "{error} (if the listener requires a login, --command-config names a file with \
              security.protocol=SASL_SSL or SASL_PLAINTEXT, a user and a password)"
         ),
+        error @ ClientError::Tls { .. } => {
+            anyhow::anyhow!("{error} (--command-config names a file with such settings)")
+        }
         error => error.into(),
     })
 }
@@ -305,11 +356,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_client_with_a_login_does_not_ask_the_coordinators() {
+    fn a_client_with_tls_asks_only_coordinators_with_tls() {
         let mut texts = vec!["coordinator.connect=one".to_owned()];
         assert!(asks_members(false, &Properties::new(None, &texts).unwrap()));
         texts.push("security.protocol=SASL_SSL".to_owned());
         assert!(!asks_members(true, &Properties::new(None, &texts).unwrap()));
+        texts.push("coordinator.ssl.enable=true".to_owned());
+        assert!(asks_members(false, &Properties::new(None, &texts).unwrap()));
     }
 
     #[test]

@@ -6,6 +6,7 @@ mod console_producer;
 mod console_share_consumer;
 mod dump_log;
 mod perf;
+mod spellings;
 
 use std::ffi::OsString;
 
@@ -52,7 +53,7 @@ const FORMER_FLAGS: [&str; 2] = ["--broker-list", "--zookeeper"];
 
 /// Parses a tool's flags. Returns `None` after printing the help.
 pub fn parse<T: Parser>(arguments: Vec<OsString>) -> anyhow::Result<Option<T>> {
-    match T::try_parse_from(arguments) {
+    match T::try_parse_from(spellings::respell(T::command(), arguments)) {
         Ok(parsed) => Ok(Some(parsed)),
         // Clap reports `--help` and `--version` as errors too, but for standard output.
         Err(error) if error.use_stderr() => {

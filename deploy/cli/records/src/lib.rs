@@ -6,6 +6,7 @@
 //! [`kafka_tools::run_record_tool`] are neither.
 
 pub mod commands;
+pub mod connect;
 pub mod context;
 pub mod flag_values;
 pub mod kafka_tools;

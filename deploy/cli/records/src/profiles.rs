@@ -1,12 +1,14 @@
 //! Named files of client properties, one for each cluster that a user works with.
 //!
 //! They are in `~/.config/ottla`: the profile `default` is `client.properties`, the others are
-//! `profiles/NAME.properties`, and the file `current-profile` names the one in use.
+//! `profiles/NAME.properties`, and the file `current-profile` names the one in use. The tokens of
+//! `ottla login` are in `logins/`.
 
 use std::io::ErrorKind;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
+use ottla_common::mac::hmac_sha256;
 use ottla_common::text::read_text;
 
 use crate::output::misuse;
@@ -64,6 +66,15 @@ impl Profiles {
         names.sort();
         names.insert(0, DEFAULT.to_owned());
         names
+    }
+
+    /// Where `ottla login` keeps the tokens for a file of properties. Not beside that file, which
+    /// may be shared with other people.
+    pub fn token_file(&self, properties: &Path) -> PathBuf {
+        let path = properties.canonicalize().unwrap_or_else(|_| properties.to_owned());
+        let hash = hmac_sha256(&[], &[path.as_os_str().as_encoded_bytes()]);
+        let name: String = hash.iter().take(16).map(|byte| format!("{byte:02x}")).collect();
+        self.folder.join("logins").join(format!("{name}.json"))
     }
 
     /// The file that names the current profile.

@@ -1,16 +1,20 @@
 //! The properties of Kafka's clients, from the file of `--command-config` or a profile, and from
 //! the flags of Kafka's tools.
 
+mod sign_on;
+
 use std::path::{Path, PathBuf};
 
 use ottla_client::cluster::ClusterOptions;
 use ottla_client::units::duration_ms;
 use ottla_common::config::{ConfigError, Settings, Source, providers};
-use ottla_common::kafka_client::{ClientSecurity, SASL_KEYS};
+use ottla_common::kafka_client::SASL_KEYS;
+use ottla_common::oidc::OIDC_KEYS;
 use ottla_common::text::{lines, read_text};
 use ottla_common::tls::properties::{OTHER_KEYS, STORE_KEYS};
 
 use crate::output::misuse;
+pub(crate) use sign_on::prepare_sign_on;
 
 /// The properties that every client uses.
 const CLIENT_KEYS: [&str; 8] = [
@@ -32,6 +36,11 @@ pub(crate) const REGISTRY_PREFIX: &str = "schema.registry.";
 const REGISTRY_KEYS: [&str; 3] =
     ["basic.auth.credentials.source", "basic.auth.user.info", "bearer.auth.token"];
 
+/// The keys of the client of Kafka Connect.
+pub(crate) const CONNECT_PREFIX: &str = "connect.";
+const CONNECT_KEYS: [&str; 3] =
+    ["connect.basic.auth.user.info", "connect.bearer.auth.token", "connect.url"];
+
 /// Only librdkafka has these keys, and its files have no escapes.
 const VERBATIM_KEYS: [&str; 3] =
     ["sasl.oauthbearer.client.secret", "sasl.password", "sasl.username"];
@@ -52,7 +61,7 @@ fn with_escapes(text: &str) -> String {
 
 /// Whether a key names a file, such as `ssl.truststore.location`.
 fn is_path_key(key: &str) -> bool {
-    key.ends_with(".location") || key.ends_with("ssl.crl")
+    key.ends_with(".location") || key.ends_with("ssl.crl") || key == "sasl.kerberos.keytab"
 }
 
 /// Where a relative path of a file leads: to the working directory, as in Kafka, unless only the
@@ -72,6 +81,8 @@ pub fn with_absolute_paths(key: &str, value: &str, file: Option<&Path>) -> Optio
     };
     let mut changed = match value.strip_prefix("file:") {
         Some(path) if key.ends_with(".url") => format!("file:{}", absolute(path)),
+        // A keytab may be written as `FILE:/path`.
+        _ if value.to_ascii_lowercase().starts_with("file:/") => value.to_owned(),
         _ if is_path_key(key) => absolute(value),
         _ => value.to_owned(),
     };
@@ -130,6 +141,9 @@ impl Properties {
         }
         providers::fill_in(&mut settings)?;
         settings.retain(|key, _| key != providers::KEY);
+        if let Some(file) = file {
+            sign_on::add_token_file(&mut settings, file);
+        }
         Ok(Self(settings))
     }
 
@@ -176,18 +190,21 @@ impl Properties {
         let tls_keys = [STORE_KEYS.as_slice(), &OTHER_KEYS].concat();
         let tls: &[&str] = if protocol.contains("SSL") { &tls_keys } else { &[] };
         let sasl: &[&str] = if protocol.contains("SASL") { &SASL_KEYS } else { &[] };
-        let known = [&CLIENT_KEYS, REGISTRY_KEYS.as_slice(), tls, sasl, used].concat();
+        let oidc: &[&str] = if self.has_sign_on() { &OIDC_KEYS } else { &[] };
+        let known = [&CLIENT_KEYS, REGISTRY_KEYS.as_slice(), tls, sasl, oidc, used].concat();
         let keys = self.0.iter().map(|(key, _)| key);
         let is_other =
             |key: &str| key.starts_with(COORDINATOR_PREFIX) || key.starts_with(REGISTRY_PREFIX);
-        keys.filter(|key| !known.contains(key) && !is_other(key)).collect()
+        let is_of_connect =
+            |key: &str| CONNECT_KEYS.contains(&key) || key.starts_with("connect.ssl.");
+        keys.filter(|key| !known.contains(key) && !is_other(key) && !is_of_connect(key)).collect()
     }
 
     pub fn cluster_options(&self, defaults: ClusterOptions) -> anyhow::Result<ClusterOptions> {
         let mut options = defaults;
         options.client.client_id = self.text("client.id", &options.client.client_id);
         let client = &mut options.client;
-        client.security = ClientSecurity::from_properties(&self.0)?;
+        client.security = self.security()?;
         for (key, value) in [
             ("default.api.timeout.ms", &mut options.api_timeout_ms),
             ("request.timeout.ms", &mut client.request_timeout_ms),

@@ -67,7 +67,9 @@ async fn serve(
     for (listener, address) in &broker.addresses {
         println!("broker {} listens on {listener}://{address}", broker.broker_id);
     }
-    println!("broker {} is ready (in Kafka's words: {READY_IN_KAFKA})", broker.broker_id);
+    let id = broker.broker_id;
+    let words = format!("[KafkaServer id={id}] started; {READY_IN_KAFKA}");
+    println!("broker {id} is ready (in Kafka's words: {words})");
     let reason = tokio::select! {
         reason = stopped => reason,
         () = broker.every_dir_failed() => {

@@ -4,6 +4,7 @@
 //! is neither async nor generic, so that no code of the servers is compiled with the command line.
 
 pub mod container;
+mod dev_bucket;
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -49,6 +50,9 @@ pub struct DevOptions {
     pub brokers: u16,
     pub config: Vec<String>,
     pub security: Option<SecurityProperties>,
+    pub bucket: Option<String>,
+    /// Whether to restore the bucket's cluster into a new data folder.
+    pub restores: bool,
 }
 
 /// Where the first broker serves the schema registry. The others choose free ports.
@@ -79,6 +83,7 @@ pub struct DevAddresses {
     pub broker_metrics: Vec<String>,
     /// The URL of the first broker's schema registry.
     pub registry: Option<String>,
+    pub restored: Option<ottla_bucket::restore::cluster::RestoreReport>,
 }
 
 /// Called once, when all servers have started.
@@ -101,7 +106,11 @@ async fn serve(options: &DevOptions, on_ready: OnReady<'_>) -> anyhow::Result<()
     let coordinator_address = addresses.collect::<Vec<_>>().join(",");
     let http_address = coordinators.first().and_then(|member| member.http_address);
     let mut brokers = Vec::new();
-    for id in 1..=broker_count(options) {
+    let first = broker_config(options, 1, &coordinator_address, None)?;
+    let restored = dev_bucket::prepare(options, &first).await?;
+    let needed =
+        restored.iter().flat_map(|it| &it.brokers).filter_map(|id| u16::try_from(*id).ok());
+    for id in 1..=needed.fold(broker_count(options), u16::max) {
         brokers.push(start_broker(options, id, &coordinator_address).await?);
     }
     let signalled = signalled();
@@ -113,6 +122,7 @@ async fn serve(options: &DevOptions, on_ready: OnReady<'_>) -> anyhow::Result<()
         secure_brokers: secure.map(ToString::to_string).collect(),
         broker_metrics: brokers.iter().filter_map(metrics_of).collect(),
         registry: brokers.first().and_then(|broker| broker.registry_url.clone()),
+        restored,
     })?;
     let has_failed = tokio::select! {
         signal = signalled => signal.map(|()| false)?,
@@ -312,7 +322,10 @@ fn broker_config(
     ];
     let registry =
         registry_port.map(|port| ("schema.registry.listen", format!("127.0.0.1:{port}")));
-    for (key, value) in defaults.into_iter().chain(registry) {
+    // Kafka's 30 seconds would be long for somebody who watches.
+    let interval = ("remote.log.manager.task.interval.ms", "1000".to_owned());
+    let bucket = options.bucket.clone().map(|url| [("bucket.url", url), interval]);
+    for (key, value) in defaults.into_iter().chain(registry).chain(bucket.into_iter().flatten()) {
         // As if from a file, so that --config can override them.
         settings.set(key.to_owned(), value, Source::File, ORIGIN.to_owned());
     }

@@ -2,6 +2,8 @@
 
 mod explain;
 
+use std::collections::BTreeSet;
+
 use clap::{Args, Subcommand};
 use ottla_common::acl::{
     AclBinding, AclEntry, AclFilter, HostPattern, PatternFilter, PatternType, Permission,
@@ -9,7 +11,8 @@ use ottla_common::acl::{
 };
 use ottla_common::principal::Principal;
 use ottla_common::quantities::count_of;
-use ottla_operations::acls::matching;
+use ottla_common::role_requests::RoleListing;
+use ottla_operations::acls::{has_members, lookalike, matching, obstacle, roles, without_roles};
 
 use crate::acl_flags::{OperationArguments, ResourceArguments, or_all};
 use crate::context::Context;
@@ -19,7 +22,7 @@ use crate::output::{Output, confirm, misuse};
 pub(crate) enum AclsCommand {
     /// List ACLs. With a resource, lists all that apply to it, including prefixes and *.
     List {
-        /// Only the ACLs that name this user: alice, or User:alice.
+        /// Only the ACLs that name this principal: alice, User:alice, Group:ops or Role:admins.
         user: Option<String>,
         #[command(flatten)]
         resources: ResourceArguments,
@@ -41,7 +44,7 @@ pub(crate) enum AclsCommand {
 
 #[derive(Args, Debug)]
 pub(crate) struct RuleArguments {
-    /// The user: alice, User:alice, or * for everyone.
+    /// The principal: alice, User:alice, Group:ops, Role:admins, or * for everyone.
     user: String,
     #[command(flatten)]
     resources: ResourceArguments,
@@ -68,7 +71,7 @@ impl RuleArguments {
     }
 
     fn bindings(&self) -> anyhow::Result<Vec<AclBinding>> {
-        let user = Principal::parse_user(&self.user).map_err(misuse)?;
+        let user = Principal::parse_in_acl(&self.user).map_err(misuse)?;
         if user.name.len() > 1 && user.name.ends_with('*') {
             return Err(misuse(format!(
                 "{user}: a star matches users only on its own; add the ACLs for each user"
@@ -151,6 +154,16 @@ fn warn_of_flaws<'a>(acls: impl IntoIterator<Item = &'a AclBinding>) {
     }
 }
 
+/// Tells the user about the groups and roles whose ACLs do not apply on every broker.
+fn warn_of_obstacles(acls: &[AclBinding], listing: &RoleListing) {
+    let sound = acls.iter().filter(|acl| acl.flaw().is_none());
+    for principal in BTreeSet::from_iter(sound.map(|acl| &acl.entry.principal)) {
+        if let Some(cause) = listing.obstacle(principal) {
+            eprintln!("Warning: the ACLs of {principal:?} are not in effect: {cause}");
+        }
+    }
+}
+
 /// Each of the filters, for each spelling of a user.
 fn for_user(filters: &[AclFilter], user: &str) -> Vec<AclFilter> {
     let mut all = Vec::new();
@@ -177,13 +190,30 @@ pub(crate) async fn run(context: &Context, command: AclsCommand) -> anyhow::Resu
             if let Some(user) = &user {
                 filters = for_user(&filters, user);
             }
-            let acls = matching(&context.admin().await?, &filters).await?;
+            let admin = context.admin().await?;
+            let acls = matching(&admin, &filters).await?;
             warn_of_flaws(&acls);
+            if acls.iter().any(|acl| has_members(&acl.entry.principal)) {
+                warn_of_obstacles(&acls, &roles(&admin).await?);
+            }
             print(output, &acls)
         }
         AclsCommand::Add(rule) => {
-            let acls = rule.bindings()?;
-            context.admin().await?.create_acls(&acls).await?;
+            let mut acls = rule.bindings()?;
+            let admin = context.admin().await?;
+            let names_role = acls.iter().any(|acl| acl.entry.principal.starts_with("Role:"));
+            if names_role && roles(&admin).await?.roles.is_empty() {
+                acls = acls.into_iter().map(without_roles).collect();
+            }
+            // All have the same principal.
+            let principal = acls.first().map_or("", |acl| acl.entry.principal.as_str());
+            if let Some(cause) = obstacle(&admin, principal).await? {
+                anyhow::bail!("the ACL would not apply: {cause}");
+            }
+            if let Some(warning) = lookalike(principal) {
+                eprintln!("Warning: {warning}");
+            }
+            admin.create_acls(&acls).await?;
             print(output, &acls)?;
             output.done(format_args!("Added {}", count_of(acls.len(), "ACL")))
         }
@@ -256,6 +286,7 @@ mod tests {
             ("alice --deny --operation read --topic * --prefix", "no wildcard"),
             ("alice --operation create-tokens --user-principal bob", "User:bob"),
             ("user:alice --operation read --topic t", "User:alice"),
+            ("Group:* --deny --operation read --topic t", "User:* is everyone"),
             ("team-* --operation read --topic t", "each user"),
             ("alice --topic t", "name the operations"),
         ] {
@@ -271,6 +302,14 @@ mod tests {
         assert!(selects("alice --deny") && selects("alice --deny --topic t"));
         assert!(!selects("alice") && !selects("bob --deny"));
         assert!(!selects("alice --deny --topic t --prefix"));
+    }
+
+    #[test]
+    fn a_filter_finds_the_users_whose_names_resemble_a_group_or_a_role() {
+        for name in ["Role:x", "role:x", "group:ops", "Role:a/b"] {
+            assert_eq!(spellings(name), [format!("User:{name}"), name.to_owned()]);
+        }
+        assert_eq!(spellings("Group:ops"), ["Group:ops"]);
     }
 
     #[test]

@@ -51,6 +51,7 @@ pub(crate) struct AdoptArguments {
     source: SourceArguments,
     /// Give the folders back to Kafka, with everything that was written since.
     #[arg(long, conflicts_with_all = ["convert", "without", "unclean", "wait", "zookeeper"])]
+    #[arg(conflicts_with = "zookeeper_kerberos")]
     back: bool,
     /// Rewrite segments with messages from before Kafka 0.11. Reads all logs.
     #[arg(long)]
@@ -85,6 +86,9 @@ struct SourceArguments {
         hide_env_values = true
     )]
     zookeeper_auth: Option<String>,
+    /// Log in to the ZooKeeper with the Kerberos ticket of kinit.
+    #[arg(long)]
+    zookeeper_kerberos: bool,
 }
 
 #[derive(Debug, Subcommand)]
@@ -156,7 +160,7 @@ async fn change(
     if arguments.back {
         let read = async |node: &KafkaNode| {
             let address = node.settings.required("zookeeper.connect")?;
-            zookeeper::read(&address, client.login(), &[AdoptionPhase::PATH]).await
+            zookeeper::read(&address, client.login(), false, &[AdoptionPhase::PATH]).await
         };
         outcome.returned = Some(give_back(client, nodes, read, findings).await?);
     } else {
@@ -221,6 +225,7 @@ impl SourceArguments {
         let nodes = nodes.collect::<anyhow::Result<Vec<_>>>()?;
         let is_kraft = nodes.iter().any(|node| node.metadata_dir.is_some());
         refuse("--zookeeper", is_kraft && self.zookeeper.is_some(), "this cluster uses KRaft")?;
+        refuse("--zookeeper-kerberos", is_kraft && self.zookeeper_kerberos, "it uses KRaft")?;
         Ok(nodes)
     }
 
@@ -233,6 +238,16 @@ impl SourceArguments {
             let problems = match serve::config_of(file, &self.overrides) {
                 Ok(config) => {
                     config.warnings.iter().for_each(|warning| findings.warning(warning));
+                    let mut listeners = config.sasl.listeners.values();
+                    if listeners
+                        .any(|it| it.kerberos().is_some_and(|it| it.shared_users.is_empty()))
+                    {
+                        findings.warning(
+                            "unlike Kafka, Ottla refuses a Kerberos principal that maps to a user \
+                             of SCRAM or PLAIN; list users who log in both ways in \
+                             sasl.kerberos.shared.users",
+                        );
+                    }
                     let mut problems = serve::start_problems(&config).await;
                     if config.log_dirs != node.log_dirs {
                         let dirs = &config.log_dirs;
@@ -258,7 +273,8 @@ impl SourceArguments {
         let digest = self.zookeeper_auth.clone();
         let digest = digest.map(ottla_common::coordination::protocol::DigestCredential);
         let login = CoordinatorLogin { digest, ..CoordinatorLogin::default() };
-        let read = zookeeper::read(&address, &login, &ottla_adopt::tree::KAFKA_PATHS).await;
+        let paths = &ottla_adopt::tree::KAFKA_PATHS;
+        let read = zookeeper::read(&address, &login, self.zookeeper_kerberos, paths).await;
         read.with_context(|| format!("cannot read Kafka's ZooKeeper at {address}"))
     }
 }

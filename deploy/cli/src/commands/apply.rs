@@ -1,5 +1,6 @@
 //! `ottla apply`: compares a file with a cluster, prints the differences and makes the changes.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
@@ -8,6 +9,7 @@ use ottla_client::admin::Admin;
 use ottla_common::kafka_client::ClientError;
 use ottla_common::quantities::count_of;
 use ottla_operations::OperationError;
+use ottla_operations::acls::lookalike;
 use ottla_protocol::ErrorCode::TopicAlreadyExists;
 use serde_json::json;
 
@@ -28,7 +30,7 @@ pub(crate) struct ApplyArguments {
     #[arg(long)]
     dry_run: bool,
     /// Also remove what the file lacks: configs of the topics, brokers and groups that it names,
-    /// and ACLs and quotas if it has these sections. Topics are never deleted.
+    /// and roles, ACLs and quotas if it has these sections. Topics are never deleted.
     #[arg(long)]
     prune: bool,
 }
@@ -46,7 +48,9 @@ pub(crate) async fn run(context: &Context, arguments: &ApplyArguments) -> anyhow
     let file = parse::spec(&text).map_err(|mistake| misuse(placed(&mistake)))?;
     let (output, admin) = (context.output, context.admin().await?);
     let has = cluster::read(&admin, Some(&file)).await?;
+    let file = file.read_for(&has);
     let mut changes = Changes::between(&file, &has, arguments.prune);
+    warn_of_lookalikes(&changes);
     check(&admin, &mut changes).await?;
     if !changes.mistakes.is_empty() {
         changes.mistakes.iter().for_each(|mistake| eprintln!("{}", placed(mistake)));
@@ -64,6 +68,10 @@ pub(crate) async fn run(context: &Context, arguments: &ApplyArguments) -> anyhow
         }
         let made = cluster::change_acls(&admin, &changes.list).await;
         made.with_context(|| format!("{name}: all changes were made except those of ACLs"))?;
+        let made = cluster::remove_from_roles(&admin, &changes.list).await;
+        made.with_context(|| {
+            format!("{name}: all changes were made except removals of roles and members")
+        })?;
     }
     printed?;
     print_notes(&changes, arguments.dry_run);
@@ -71,6 +79,17 @@ pub(crate) async fn run(context: &Context, arguments: &ApplyArguments) -> anyhow
         (true, _) => output.done("No changes: the cluster has what the file says"),
         (false, true) => output.done(format_args!("Would make {count}; nothing was changed")),
         (false, false) => output.done(format_args!("Made {count}")),
+    }
+}
+
+/// Names the users in new ACLs that may have been meant as a group or a role.
+fn warn_of_lookalikes(changes: &Changes) {
+    let warnings = changes.list.iter().filter_map(|change| match &change.action {
+        Action::AddAcl(acl) => lookalike(&acl.entry.principal),
+        _ => None,
+    });
+    for warning in warnings.collect::<BTreeSet<String>>() {
+        eprintln!("Warning: {warning}");
     }
 }
 
@@ -89,6 +108,7 @@ async fn check(admin: &Admin, changes: &mut Changes) -> Result<(), ClientError> 
         }
     }
     changes.mistakes.sort();
+    changes.mistakes.dedup();
     Ok(())
 }
 

@@ -73,7 +73,7 @@ pub(crate) async fn run(context: &Context, command: ClusterCommand) -> anyhow::R
 }
 
 async fn describe(output: Output, admin: &Admin) -> anyhow::Result<()> {
-    let cluster = admin.describe_cluster(true).await?;
+    let cluster = admin.describe_cluster(false).await?;
     if output.json {
         let brokers = cluster.brokers.iter().map(|broker| {
             json!({

@@ -2,15 +2,18 @@
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use anyhow::Context as _;
 use clap::Args;
+use ottla_cli_records::connect::WorkerArguments;
 use ottla_cli_records::properties::Properties;
 use ottla_cli_records::registry::{self, RegistryArguments};
 use ottla_client::cluster::ClusterOptions;
 use ottla_common::coordination::login::CoordinatorLogin;
 use ottla_common::kafka_client::ClientOptions;
 use ottla_common::logging::{self, LogFormat};
+use ottla_common::oidc::TOKEN_FILE_KEY;
 use ottla_common::shutdown::signalled;
 use ottla_common::tls::{Acceptor, AcceptorOptions, Store};
 use ottla_console::{ConsoleOptions, RegistryFor, RunningConsole};
@@ -48,6 +51,8 @@ pub(crate) struct ConsoleArguments {
     insecure: bool,
     #[command(flatten)]
     registry: RegistryArguments,
+    #[command(flatten)]
+    worker: WorkerArguments,
 }
 
 /// The console's flags of `ottla dev`.
@@ -86,6 +91,7 @@ pub(crate) async fn run(context: &Context, arguments: ConsoleArguments) -> anyho
     let url = url.or_else(|| context.properties.get("schema.registry.url"));
     let registry = |url: String| registry_for(&url, &context.properties, options.requires_login);
     options.registry = url.filter(|url| !url.trim().is_empty()).map(registry).transpose()?;
+    options.connect = arguments.worker.find(context)?.map(|worker| worker.client);
     let acceptor = |file| Acceptor::new(&AcceptorOptions::new(Store::file(file)));
     options.tls = arguments.tls_key_store.as_ref().map(acceptor).transpose()?;
     (options.allows_changes, options.polls_always) = (arguments.allow_changes, true);
@@ -102,8 +108,9 @@ pub(crate) async fn run(context: &Context, arguments: ConsoleArguments) -> anyho
         )));
     }
     if !is_local && options.requires_login && options.tls.is_none() {
+        let secrets = if options.identity_provider.is_some() { "sessions" } else { "passwords" };
         eprintln!(
-            "Warning: without --tls-key-store or a proxy with TLS, passwords are unencrypted"
+            "Warning: without --tls-key-store or a proxy with TLS, {secrets} are unencrypted"
         );
     }
     if let Some(exposure) = options.cluster.client.security.exposure(&options.bootstrap_servers) {
@@ -120,8 +127,8 @@ pub(crate) async fn run(context: &Context, arguments: ConsoleArguments) -> anyho
     Ok(signalled.await?)
 }
 
-/// A read-only console. With a password mechanism people log in, and every identity in the
-/// properties is left out.
+/// A read-only console. With a password mechanism or an identity provider people log in, and every
+/// identity in the properties is left out.
 fn options(
     properties: &Properties,
     bootstrap_servers: Vec<String>,
@@ -132,6 +139,12 @@ fn options(
     let has_sasl = upper("security.protocol").starts_with("SASL");
     let mechanisms = ["sasl.mechanism", "sasl.mechanisms"].map(upper);
     let has_tokens = mechanisms.iter().any(|it| matches!(&**it, "OAUTHBEARER" | "AWS_MSK_IAM"));
+    // If no mechanism is named, the only login that can be valid is Kerberos.
+    let has_tickets = match mechanisms.concat().as_str() {
+        "" => properties.cluster_options(ClusterOptions::default()).is_ok(),
+        names => names.contains("GSSAPI"),
+    };
+    let has_tokens = (has_tokens || has_tickets) && !properties.has_sign_on();
     let tls = ottla_common::tls::properties::SslProperties(&|key| properties.get(key));
     let has_certificate = upper("security.protocol") == "SSL" && tls.key_store()?.is_some();
     refuse(
@@ -141,8 +154,9 @@ fn options(
     )?;
     if (has_certificate || (has_sasl && has_tokens)) && !is_login_shared {
         return Err(misuse(
-            "people can log in to the console only with PLAIN or SCRAM; --shared-login lets every \
-             visitor act with the certificate or token in the client properties",
+            "people can log in to the console only with PLAIN, SCRAM or oidc.issuer; \
+             --shared-login lets every visitor act with the certificate, token or ticket of the \
+             client properties",
         ));
     }
     let requires_login = has_sasl && !is_login_shared;
@@ -155,16 +169,21 @@ fn options(
     let kept =
         properties.pairs().into_iter().filter(|(key, _)| !requires_login || !is_identity(key));
     let mut texts: Vec<String> = kept.map(|(key, value)| format!("{key}={value}")).collect();
-    if requires_login {
+    if requires_login && properties.has_sign_on() {
+        // Each visitor has tokens of their own, in memory. This file is never read.
+        texts.push(format!("{TOKEN_FILE_KEY}=/dev/null"));
+    } else if requires_login {
         // Each login replaces these.
         texts.extend(["sasl.username=-".to_owned(), "sasl.password=-".to_owned()]);
     }
     let properties = Properties::new(None, &texts)?;
+    let sign_on = properties.sign_on()?.filter(|_| requires_login);
     let client = ClientOptions::named(CONSOLE_CLIENT_ID);
     Ok(ConsoleOptions {
         bootstrap_servers,
         cluster: properties.cluster_options(ClusterOptions { client, ..Default::default() })?,
         requires_login,
+        identity_provider: sign_on.map(|sign_on| Arc::clone(sign_on.provider())),
         allows_changes: false,
         hosts: Vec::new(),
         tls: None,
@@ -172,11 +191,12 @@ fn options(
         coordinator_login: CoordinatorLogin::from_properties(&|key| properties.get(key))
             .map_err(anyhow::Error::msg)?,
         registry: None,
+        connect: None,
         polls_always: false,
     })
 }
 
-/// With logins the registry gets each visitor's name and password, and no identity of the
+/// With logins the registry gets each visitor's password or token, and no identity of the
 /// properties.
 fn registry_for(
     url: &str,

@@ -26,8 +26,8 @@ use crate::keyboard::until_quit;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// What to try if no member serves a command.
-const ADVICE: &str = "is it running? --coordinators names other addresses, --command-config a \
-    login, \"ottla dev\" starts one";
+const ADVICE: &str = "check the address (--coordinators) and the login (--command-config); \
+    \"ottla dev\" starts a coordinator";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum CoordinatorCommand {

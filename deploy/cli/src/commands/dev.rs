@@ -55,6 +55,12 @@ pub(crate) struct DevArguments {
     /// lag. Its data stays in the data folder.
     #[arg(long, conflicts_with = "no_registry")]
     demo: bool,
+    /// Tier and back up to this folder, or to s3://BUCKET/PREFIX (bucket.url).
+    #[arg(long, value_name = "URL")]
+    bucket: Option<String>,
+    /// Bring the bucket's cluster back into a new data folder.
+    #[arg(long, requires = "bucket")]
+    restore: bool,
     #[command(flatten)]
     console: DevConsoleArguments,
 }
@@ -85,6 +91,8 @@ pub(crate) fn run(output: Output, arguments: DevArguments) -> anyhow::Result<()>
         coordinators: member_count(&arguments.coordinators).map_err(misuse)?,
         brokers: arguments.brokers,
         config: arguments.config,
+        bucket: arguments.bucket,
+        restores: arguments.restore,
         security: security.map(properties_of).transpose()?,
     };
     let console = RefCell::new(None);
@@ -96,7 +104,12 @@ pub(crate) fn run(output: Output, arguments: DevArguments) -> anyhow::Result<()>
             secure_brokers,
             broker_metrics,
             registry,
+            restored,
         } = addresses;
+        if let Some(restored) = restored.filter(|_| !output.json) {
+            super::bucket::report::restoration(output, &restored, false)?;
+            output.line("")?;
+        }
         let for_clients =
             Addresses { brokers: secure_brokers.join(","), coordinators: coordinator.clone() };
         let written = security.map(|security| security.write_client_files(&for_clients));

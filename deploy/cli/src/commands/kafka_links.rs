@@ -10,7 +10,7 @@ use clap::Args;
 use crate::output::Output;
 
 /// Called by one of these names, this program takes the flags of that tool.
-pub(crate) const KAFKA_TOOLS: [&str; 29] = [
+pub(crate) const KAFKA_TOOLS: [&str; 30] = [
     "kafka-acls",
     "kafka-broker-api-versions",
     "kafka-cluster",
@@ -40,6 +40,7 @@ pub(crate) const KAFKA_TOOLS: [&str; 29] = [
     "kafka-transactions",
     "zookeeper-server-start",
     "zookeeper-server-stop",
+    "zookeeper-shell",
 ];
 
 /// Flags of `ottla kafka-links`.

@@ -9,6 +9,7 @@ use anyhow::Context as _;
 use clap::Subcommand;
 use ottla_cli_records::profiles::{DEFAULT, Profiles, in_environment};
 use ottla_cli_records::properties::{Properties, entries, is_verbatim, with_absolute_paths};
+use ottla_common::oidc::TokenFile;
 use ottla_common::text::lines;
 use serde_json::Value;
 
@@ -70,6 +71,7 @@ pub(crate) fn run(global: &GlobalArguments, command: ProfilesCommand) -> anyhow:
                 "OTTLA_COMMAND_CONFIG",
                 "OTTLA_BOOTSTRAP_SERVER",
                 "OTTLA_COORDINATORS",
+                "OTTLA_CONNECT_URL",
             ] {
                 if std::env::var_os(variable).is_some() {
                     eprintln!("Warning: {variable} is set, and comes before this choice");
@@ -84,6 +86,7 @@ pub(crate) fn run(global: &GlobalArguments, command: ProfilesCommand) -> anyhow:
                     "profile {name} is in use; choose another with \"ottla profiles use\" first"
                 )));
             }
+            TokenFile::new(profiles.token_file(&file)).remove()?;
             let removed = std::fs::remove_file(&file);
             removed.with_context(|| format!("cannot delete {}", file.display()))?;
             output.done(format_args!("Deleted profile {name}"))

@@ -16,7 +16,8 @@ pub(crate) enum UsersCommand {
     List,
     /// Create a user, or change a password. Asks for the password unless a flag supplies it.
     Set(SetArguments),
-    /// Delete a user with its connections and delegation tokens. Its ACLs and quotas stay.
+    /// Delete a user with its connections and delegation tokens. It loses the rights of its roles;
+    /// its ACLs and quotas stay.
     Delete {
         /// The user's name.
         #[arg(value_parser = user_name)]
@@ -65,6 +66,14 @@ pub(crate) async fn run(context: &Context, command: UsersCommand) -> anyhow::Res
             };
             for mechanism in credentials.into_keys() {
                 admin.delete_credential(&name, mechanism).await?;
+            }
+            // The user is gone even if the roles cannot be listed, as without an authorizer.
+            let roles = admin.list_roles().await.unwrap_or_default().roles;
+            for (role, _) in roles.iter().filter(|(_, role)| role.deleted_users.contains(&name)) {
+                eprintln!(
+                    "Note: a new user of this name has only the denials of the role {role:?}, \
+                     until \"ottla roles add\" or \"ottla roles remove\" names it"
+                );
             }
             output.done(format_args!("Deleted user {}", name.escape_debug()))
         }

@@ -23,6 +23,11 @@ const MOUNTED_FILES: [&str; 2] =
 /// a volume: logs are of no use without their metadata.
 const COORDINATOR_FOLDER: &str = "coordinator";
 
+/// The ID of a broker that has none in its settings, and is the only one of its cluster.
+pub(super) const DEFAULT_ID: &str = "1";
+
+const ID_KEYS: [&str; 2] = ["node.id", "broker.id"];
+
 const VOTERS: &str = "controller.quorum.voters";
 
 const SEPARATE_COORDINATORS: &str = "run this image with ZOO_MY_ID=1 as a service of its own, such \
@@ -32,9 +37,13 @@ pub(super) struct Servers {
     pub broker: BrokerConfig,
     /// `None` if the settings name coordinators.
     pub coordinator: Option<CoordinatorConfig>,
+    /// `reserved.broker.max.id`, if the broker has no ID in its settings and may not be the only
+    /// one of its cluster.
+    pub generates_id_above: Option<i32>,
 }
 
-pub(super) fn servers(environment: &Environment) -> anyhow::Result<Servers> {
+/// `default_id` applies if the settings have no ID.
+pub(super) fn servers(environment: &Environment, default_id: &str) -> anyhow::Result<Servers> {
     let mut variables = Variables::read(environment);
     if let Some(file) = MOUNTED_FILES.map(Path::new).into_iter().find(|file| file.exists()) {
         variables.settings.add_file(file)?;
@@ -43,6 +52,8 @@ pub(super) fn servers(environment: &Environment) -> anyhow::Result<Servers> {
     let settings = &mut variables.settings;
     let mut of_coordinator = own_settings(environment, "OTTLA_COORDINATOR_")?;
     let is_built_in = has_built_in_coordinator(settings)?;
+    let generates_id_above = if is_built_in { None } else { take_id_generation(settings)? };
+    set_default(settings, &ID_KEYS, default_id);
     add_defaults(settings, environment, is_built_in);
     if is_built_in {
         add_ensemble(&mut of_coordinator, settings)?;
@@ -65,12 +76,27 @@ pub(super) fn servers(environment: &Environment) -> anyhow::Result<Servers> {
             format!("{} has no effect: this container runs no coordinator", setting.place)
         });
         broker.warnings.extend(unused);
-        return Ok(Servers { broker, coordinator: None });
+        return Ok(Servers { broker, coordinator: None, generates_id_above });
     }
     if of_coordinator.get("data.dir").is_none() {
         set_default(&mut of_coordinator, &["data.dir"], &coordinator_dir(&broker)?);
     }
-    Ok(Servers { broker, coordinator: Some(CoordinatorConfig::from_settings(&of_coordinator)?) })
+    let coordinator = Some(CoordinatorConfig::from_settings(&of_coordinator)?);
+    Ok(Servers { broker, coordinator, generates_id_above })
+}
+
+/// If the settings have no ID, or Kafka's -1, removes the keys for generating one, which a broker
+/// does not read, and returns the highest ID that is not generated.
+fn take_id_generation(settings: &mut Settings) -> anyhow::Result<Option<i32>> {
+    settings.retain(|key, setting| !ID_KEYS.contains(&key) || setting.value != "-1");
+    if ID_KEYS.iter().any(|key| settings.get(key).is_some()) {
+        return Ok(None);
+    }
+    let (enable, reserved) = ("broker.id.generation.enable", "reserved.broker.max.id");
+    ensure!(settings.boolean(enable, true)?, "{enable} is false, so set KAFKA_BROKER_ID");
+    let reserved_max = settings.number(reserved, 1_000, 0..=i32::MAX / 2)?;
+    settings.retain(|key, _| key != enable && key != reserved);
+    Ok(Some(reserved_max))
 }
 
 /// Sets the first of `keys`, unless any of them is set.
@@ -85,7 +111,6 @@ fn add_defaults(settings: &mut Settings, environment: &Environment, is_built_in:
     let is_bitnami = environment.keys().any(|name| name.starts_with("KAFKA_CFG_"));
     let dir = if is_bitnami { "/bitnami/kafka/data" } else { "/var/lib/kafka/data" };
     set_default(settings, &["log.dirs", "log.dir"], dir);
-    set_default(settings, &["node.id", "broker.id"], "1");
     if is_built_in && !is_bitnami {
         let older = ["advertised.host.name", "advertised.port", "host.name", "port"];
         let keys = [&["advertised.listeners", "listeners"][..], &older].concat();
@@ -210,7 +235,7 @@ mod tests {
     fn with(variables: &str) -> Result<Servers, String> {
         let dir = tempfile::tempdir().unwrap();
         let all = format!("KAFKA_LOG_DIRS={}\n{variables}", dir.path().display());
-        servers(&environment_of(&all)).map_err(|error| error.to_string())
+        servers(&environment_of(&all), DEFAULT_ID).map_err(|error| error.to_string())
     }
 
     #[test]
@@ -229,7 +254,7 @@ mod tests {
             (&format!("{advertised}\nOTTLA_BROKER_INSECURE_LISTENERS="), ""),
             (&format!("{advertised}\nOTTLA_BROKER_LISTENERS=PLAINTEXT://:1"), ""),
         ] {
-            let Servers { broker, coordinator } = with(variables).unwrap();
+            let Servers { broker, coordinator, .. } = with(variables).unwrap();
             assert_eq!(broker.access.insecure_listeners.unwrap_or_default().concat(), open);
             let is_warned = broker.warnings.concat().contains("serves only this container");
             assert_eq!(is_warned, open.is_empty(), "{variables}");
@@ -251,6 +276,19 @@ mod tests {
         }
         let separate = with("KAFKA_PROCESS_ROLES=broker\nKAFKA_ZOOKEEPER_CONNECT=zoo:2181");
         assert!(separate.unwrap().coordinator.is_none());
+    }
+
+    #[test]
+    fn an_id_is_generated_only_for_a_broker_that_lacks_one_and_may_have_peers() {
+        let above = |variables: &str| {
+            let servers = with(&format!("KAFKA_ZOOKEEPER_CONNECT=zoo:2181\n{variables}"));
+            servers.map(|servers| servers.generates_id_above)
+        };
+        assert_eq!(above(""), Ok(Some(1_000)));
+        assert_eq!(above("KAFKA_BROKER_ID=-1\nKAFKA_RESERVED_BROKER_MAX_ID=5"), Ok(Some(5)));
+        assert_eq!(above("KAFKA_BROKER_ID=1"), Ok(None));
+        assert!(above("KAFKA_BROKER_ID_GENERATION_ENABLE=false").is_err());
+        assert_eq!(with("").unwrap().generates_id_above, None);
     }
 
     #[test]

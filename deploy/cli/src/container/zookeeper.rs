@@ -9,9 +9,12 @@ use anyhow::{Context, bail};
 use clap::Parser;
 use ottla_common::config::{Settings, is_service_link};
 use ottla_coordinator::serve::{self, Serve};
+use ottla_coordinator::zoo_cfg;
 use ottla_metadata::config::broker::Environment;
 
-use super::{is_yes, own_settings};
+use super::{exchange, is_yes, own_settings};
+use crate::context::block_on;
+use crate::output::Output;
 
 /// Variables that are one key of a `zoo.cfg`, without their prefix.
 const KEYS: [(&str, &str); 20] = [
@@ -40,6 +43,9 @@ const KEYS: [(&str, &str); 20] = [
 /// The variables with Java's options, among which are ZooKeeper's system properties.
 const JAVA_OPTIONS: [&str; 3] = ["JVMFLAGS", "SERVER_JVMFLAGS", "KAFKA_OPTS"];
 
+/// A setting whose name contains one of these may ask for security, so it is never ignored.
+const SECURITY_WORDS: [&str; 5] = ["AUTH", "SASL", "SECURE", "SSL", "TLS"];
+
 /// The settings of a `zoo.cfg`.
 type ZooSettings = BTreeMap<String, String>;
 
@@ -63,7 +69,7 @@ pub(super) fn is_meant(environment: &Environment) -> bool {
 }
 
 pub(super) fn run(environment: &Environment) -> anyhow::Result<()> {
-    let Member { file, id, data_dir, properties, unused } = Member::read(environment)?;
+    let Member { file, id, data_dir, properties, unused, .. } = Member::read(environment)?;
     if !unused.is_empty() {
         let reason = file.as_ref().map_or("Ottla has no such setting".to_owned(), |file| {
             format!("the settings come from {file}")
@@ -81,12 +87,27 @@ pub(super) fn run(environment: &Environment) -> anyhow::Result<()> {
     serve::run(&MemberFlags::try_parse_from(flags.into_iter().chain(properties))?.serve)
 }
 
+/// `zkServer.sh status`: succeeds if this container's member serves clients.
+pub(super) fn status(environment: &Environment) -> anyhow::Result<()> {
+    let address = Member::read(environment)?.client_address;
+    let address = address.context("the member has no clientPort, and TLS is not asked")?;
+    block_on(async {
+        let response = exchange(&address, "srvr").await?;
+        match response.lines().find(|line| line.starts_with("Mode: ")) {
+            Some(mode) => Output { json: false }.line(mode),
+            None => bail!("the member at {address} answers {:?}", response.trim()),
+        }
+    })
+}
+
 /// What the variables say.
 struct Member {
     /// A mounted `zoo.cfg`, which takes the place of the variables.
     file: Option<String>,
     id: String,
     data_dir: String,
+    /// Where this container reaches the port for clients without TLS, if there is one.
+    client_address: Option<String>,
     /// `-Dname=value` each; later ones win.
     properties: Vec<String>,
     /// The variables without effect.
@@ -112,6 +133,14 @@ impl Member {
         if id.parse::<u64>().is_err() {
             bail!("expected a number in $ZOO_MY_ID or its like, not {id:?}");
         }
+        // ZooKeeper ignores unknown keys, and public compose files have some.
+        given.retain(|key, _| {
+            let upper = key.to_ascii_uppercase();
+            let stays =
+                zoo_cfg::is_known(key) || SECURITY_WORDS.iter().any(|it| upper.contains(it));
+            unused.extend((!stays).then(|| key.clone()));
+            stays
+        });
         let mut all = given.clone();
         if let Some(file) = &file {
             let mut settings = Settings::new();
@@ -126,8 +155,26 @@ impl Member {
         properties.extend(options.filter(|word| word.starts_with("-D")).map(str::to_owned));
         let own = own_settings(environment, "OTTLA_COORDINATOR_")?;
         properties.extend(own.iter().map(|(key, it)| format!("-Dottla.{key}={}", it.value)));
-        Ok(Self { file, id: id.to_owned(), data_dir, properties, unused })
+        all.extend(given);
+        all.extend(own.get("listen").map(|it| ("ottla.listen".to_owned(), it.value.clone())));
+        let client_address = client_address(&all, id);
+        Ok(Self { file, id: id.to_owned(), data_dir, client_address, properties, unused })
     }
+}
+
+fn client_address(all: &ZooSettings, id: &str) -> Option<String> {
+    let key = format!("server.{id}");
+    // The member itself reports a file that it cannot read.
+    let mut dynamic = Settings::new();
+    let _ = all.get("dynamicConfigFile").map(|file| dynamic.add_file(Path::new(file)));
+    let line = dynamic.get(&key).map(|line| &line.value).or(all.get(&key));
+    let in_line = line.and_then(|line| line.split_once(';')).map(|(_, client)| client);
+    let text = |key: &str| all.get(key).map(String::as_str);
+    let client = text("ottla.listen").or(in_line).or(text("clientPort"))?;
+    let (host, port) =
+        client.rsplit_once(':').unwrap_or((text("clientPortAddress").unwrap_or_default(), client));
+    let host = if ["", "0.0.0.0", "::", "[::]"].contains(&host) { "localhost" } else { host };
+    Some(format!("{host}:{port}"))
 }
 
 /// Adds the settings of the variable `name`, which is `rest` without its prefix. Returns whether it
@@ -151,8 +198,7 @@ fn add(given: &mut ZooSettings, name: &str, rest: &str, value: &str) -> anyhow::
         }
     } else {
         let is_off = ["no", "false", "0"].contains(&value.to_ascii_lowercase().as_str());
-        let words = ["AUTH", "SASL", "SECURE", "SSL", "TLS"];
-        if !is_off && words.iter().any(|word| rest.contains(word)) {
+        if !is_off && SECURITY_WORDS.iter().any(|word| rest.contains(word)) {
             bail!(
                 "${name} is not read, and the coordinator would lack the security that it asks \
                  for; put the keys of a zoo.cfg into ZOO_CFG_EXTRA in its place"
@@ -235,6 +281,27 @@ mod tests {
     fn an_address_for_clients_is_kept() {
         let properties = read("ZOO_SERVERS=server.1=a:1:2;127.0.0.1:3").unwrap().properties;
         assert!(!properties.concat().contains("clientPort"), "{properties:?}");
+    }
+
+    #[test]
+    fn the_status_is_asked_where_the_member_listens() {
+        for (variables, expected) in [
+            ("", Some("localhost:2181")),
+            ("ZOO_PORT_NUMBER=2182", Some("localhost:2182")),
+            ("ZOO_SERVERS=server.1=a:1:2;3", Some("localhost:3")),
+            ("ZOO_SERVERS=server.1=a:1:2;a:3", Some("a:3")),
+            ("OTTLA_COORDINATOR_LISTEN=0.0.0.0:4", Some("localhost:4")),
+            ("ZOO_CFG_EXTRA=secureClientPort=5", None),
+        ] {
+            assert_eq!(read(variables).unwrap().client_address.as_deref(), expected, "{variables}");
+        }
+    }
+
+    #[test]
+    fn unknown_keys_are_left_out_unless_they_may_ask_for_security() {
+        let member = read("ZOO_CFG_EXTRA=peerPort=2888 sslQourum=true").unwrap();
+        assert_eq!(member.unused, ["peerPort"]);
+        assert!(member.properties.concat().contains("sslQourum"));
     }
 
     #[test]

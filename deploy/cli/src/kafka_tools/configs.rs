@@ -194,7 +194,7 @@ impl Entity {
 /// their order, which separate flags would lose.
 pub(crate) fn with_defaults_named(arguments: Vec<OsString>) -> Vec<OsString> {
     let named = |argument: OsString| match argument.to_str() {
-        Some("--entity-default") => "--entity-name=".into(),
+        Some("--entity-default" | "-entity-default") => "--entity-name=".into(),
         _ => argument,
     };
     arguments.into_iter().map(named).collect()

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use clap::{Args, Parser, Subcommand};
 use ottla_client::cluster::Cluster;
+use ottla_metadata::features::{METADATA_VERSION, release_name};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
 use ottla_protocol::messages::update_features::UpdateFeaturesRequest;
@@ -118,13 +119,17 @@ async fn describe(cluster: &Cluster) -> anyhow::Result<()> {
     supported.sort_by(|a, b| a.name.as_str().cmp(b.name.as_str()));
     for feature in supported {
         let finalized = response.finalized_features.iter().find(|known| known.name == feature.name);
+        let shown = |level: i16| match release_name(level) {
+            Some(name) if feature.name.as_str() == METADATA_VERSION => name.to_owned(),
+            _ => level.to_string(),
+        };
         print(format_args!(
             "Feature: {}\tSupportedMinVersion: {}\tSupportedMaxVersion: {}\t\
              FinalizedVersionLevel: {}\tEpoch: {epoch}",
             feature.name.as_str(),
-            feature.min_version,
-            feature.max_version,
-            finalized.map_or(0, |finalized| finalized.max_version_level)
+            shown(feature.min_version),
+            shown(feature.max_version),
+            shown(finalized.map_or(0, |finalized| finalized.max_version_level))
         ))?;
     }
     Ok(())

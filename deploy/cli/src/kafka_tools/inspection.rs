@@ -33,6 +33,9 @@ enum ClusterCommand {
     ListEndpoints {
         #[command(flatten)]
         common: CommonArguments,
+        /// Also list the brokers that are down.
+        #[arg(long)]
+        include_fenced_brokers: bool,
     },
 }
 
@@ -68,8 +71,9 @@ pub(crate) async fn cluster(arguments: &Cluster) -> anyhow::Result<()> {
             let described = Admin::new(common.cluster().await?).describe_cluster(false).await?;
             print(format_args!("Cluster ID: {}", described.cluster_id))
         }
-        ClusterCommand::ListEndpoints { common } => {
-            let described = Admin::new(common.cluster().await?).describe_cluster(true).await?;
+        ClusterCommand::ListEndpoints { common, include_fenced_brokers } => {
+            let admin = Admin::new(common.cluster().await?);
+            let described = admin.describe_cluster(*include_fenced_brokers).await?;
             let width =
                 described.brokers.iter().map(|broker| broker.host.len()).max().unwrap_or(0).max(8);
             print(format_args!(

@@ -1,15 +1,17 @@
 //! The differences between a file and a cluster, as the changes that remove them. Pure.
 
+mod roles;
+
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 
 use ottla_client::admin::{
     ClientQuotaEntity, ConfigResource, ConfigResourceType, NewTopic, QuotaPart,
 };
 use ottla_common::acl::AclBinding;
+use ottla_common::role_requests::RoleChange;
 
 use super::write::with_unit;
-use super::{Line, Located, Mistake, ResourceSpec, Spec, flaw, is_transient};
+use super::{Line, Located, Mistake, ResourceSpec, Spec, is_transient};
 
 /// A value that is set, changed or removed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,6 +32,7 @@ pub(crate) enum Action {
     AlterQuotas(ClientQuotaEntity),
     AddAcl(AclBinding),
     RemoveAcl(AclBinding),
+    ChangeRole { name: String, change: RoleChange },
 }
 
 #[derive(Debug)]
@@ -41,7 +44,8 @@ pub(crate) struct Change {
 
 #[derive(Debug, Default)]
 pub(crate) struct Changes {
-    /// In the order in which they are made. ACLs are last, since they may take our own rights away.
+    /// In the order in which they are made. ACLs and removals from roles are last, since they may
+    /// take our own rights away.
     pub list: Vec<Change>,
     /// How many configs, ACLs and quotas stay that pruning would remove.
     pub not_pruned: usize,
@@ -77,9 +81,9 @@ impl Changes {
                 changes.alter(Action::AlterQuotas(entity.clone()), wanted, has);
             }
         }
-        if let Some(wanted) = &file.acls {
-            changes.acls(wanted, cluster.acls.as_ref());
-        }
+        changes.add_to_roles(file, cluster);
+        changes.acls(file, cluster);
+        changes.remove_from_roles(file, cluster);
         changes
     }
 
@@ -146,22 +150,21 @@ impl Changes {
         }
     }
 
-    fn acls(
-        &mut self,
-        wanted: &BTreeMap<AclBinding, Line>,
-        has: Option<&BTreeMap<AclBinding, Line>>,
-    ) {
-        let Some(has) = has else {
+    fn acls(&mut self, file: &Spec, cluster: &Spec) {
+        let Some(wanted) = &file.acls else { return };
+        let Some(has) = &cluster.acls else {
             let cause = "the cluster has no ACLs; they need authorizer.class.name in the brokers";
             self.mistakes.extend(wanted.values().min().map(|line| Mistake::new(*line, cause)));
             return;
         };
         for (acl, &line) in wanted.iter().filter(|(acl, _)| !has.contains_key(acl)) {
+            if let Some(cause) = cluster.obstacle(acl, file) {
+                self.mistakes.push(Mistake::new(line, format!("the ACL would not apply: {cause}")));
+            }
             self.list.push(Change { action: Action::AddAcl(acl.clone()), settings: vec![], line });
         }
-        // A file cannot contain an ACL with a flaw, so its absence does not ask for a removal.
-        for acl in has.keys().filter(|acl| !wanted.contains_key(acl) && flaw(acl).is_none()) {
-            if self.may_remove() {
+        for acl in has.keys().filter(|acl| !wanted.contains_key(acl)) {
+            if cluster.lack_of_effect(acl).is_none() && self.may_remove() {
                 let action = Action::RemoveAcl(acl.clone());
                 self.list.push(Change { action, settings: Vec::new(), line: 0 });
             }
@@ -207,7 +210,10 @@ impl Change {
     pub(crate) fn verb(&self) -> &'static str {
         match self.action {
             Action::CreateTopic(_) | Action::AddAcl(_) => "create",
-            Action::RemoveAcl(_) => "remove",
+            Action::ChangeRole { change: RoleChange::Create { .. }, .. } => "create",
+            Action::RemoveAcl(_) | Action::ChangeRole { change: RoleChange::Delete, .. } => {
+                "remove"
+            }
             _ => "change",
         }
     }
@@ -228,6 +234,7 @@ impl Change {
                 format!("quotas of {}", entity.iter().map(part).collect::<Vec<_>>().join(" with "))
             }
             Action::AddAcl(acl) | Action::RemoveAcl(acl) => format!("ACL: {acl}"),
+            Action::ChangeRole { name, .. } => format!("role {name:?}"),
         }
     }
 

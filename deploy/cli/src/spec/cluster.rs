@@ -10,6 +10,7 @@ use ottla_client::admin::{
 use ottla_common::acl::{AclBinding, AclFilter};
 use ottla_common::internal_topics::{GuardedTopic, SCHEMAS};
 use ottla_common::kafka_client::ClientError;
+use ottla_common::role_requests::RoleChange;
 use ottla_operations::{OperationError, balance, reassignment, replication_factor, topics};
 use ottla_protocol::ErrorCode;
 
@@ -58,8 +59,14 @@ pub(crate) async fn read(admin: &Admin, file: Option<&Spec>) -> Result<Spec, Cli
         let schemas = registry_topics.first().map_or(SCHEMAS, |topic| topic.name.as_str());
         hide_configs_of_internal_topics(&mut spec, file, schemas);
     }
-    if file.is_none_or(|file| file.acls.is_some()) {
+    if file.is_none_or(|file| file.acls.is_some() || file.roles.is_some()) {
         spec.acls = acls(admin).await?;
+    }
+    if spec.acls.is_some() {
+        let listing = spec.listing.insert(ottla_operations::acls::roles(admin).await?);
+        for (name, role) in &listing.roles {
+            spec.roles.get_or_insert_default().insert(name.clone(), unplaced((**role).clone()));
+        }
     }
     if file.is_none_or(|file| file.quotas.is_some()) {
         let quotas = spec.quotas.get_or_insert_default();
@@ -137,7 +144,7 @@ async fn acls(admin: &Admin) -> Result<Option<BTreeMap<AclBinding, Line>>, Clien
 }
 
 /// Makes a change, or with `checks_only` asks whether the cluster would. It leaves ACLs to
-/// [`change_acls`].
+/// [`change_acls`], and removals to [`remove_from_roles`].
 pub(crate) async fn change(
     admin: &Admin,
     change: &Change,
@@ -172,7 +179,10 @@ pub(crate) async fn change(
             let rates: Vec<_> = settings.map(|it| (it.key.clone(), rate(it))).collect();
             admin.alter_client_quotas(entity, &rates, checks_only).await?;
         }
-        Action::AddAcl(_) | Action::RemoveAcl(_) => {}
+        Action::ChangeRole { name, change } if !is_removal(change) => {
+            admin.change_role(name, change.clone(), checks_only).await?;
+        }
+        Action::AddAcl(_) | Action::RemoveAcl(_) | Action::ChangeRole { .. } => {}
     }
     Ok(())
 }
@@ -194,6 +204,25 @@ pub(crate) async fn change_acls(admin: &Admin, changes: &[Change]) -> Result<(),
         admin.delete_acls(&removed).await?;
     }
     Ok(())
+}
+
+/// Removes members and roles. It follows [`change_acls`].
+pub(crate) async fn remove_from_roles(
+    admin: &Admin,
+    changes: &[Change],
+) -> Result<(), ClientError> {
+    for Change { action, .. } in changes {
+        if let Action::ChangeRole { name, change } = action
+            && is_removal(change)
+        {
+            admin.change_role(name, change.clone(), false).await?;
+        }
+    }
+    Ok(())
+}
+
+fn is_removal(change: &RoleChange) -> bool {
+    matches!(change, RoleChange::Remove(_) | RoleChange::Delete)
 }
 
 fn all<K, T>(results: Results<K, T>) -> Result<(), ClientError> {

@@ -8,12 +8,13 @@ use ottla_client::admin::{ClientQuotaEntity, ConfigResource, ConfigResourceType,
 use ottla_client::units;
 use ottla_common::acl::{
     AclBinding, AclEntry, AclOperation, CLUSTER_NAME, HostPattern, PatternType, Permission,
-    ResourcePattern, ResourceType,
+    ResourcePattern, ResourceType, Role,
 };
 use ottla_common::principal::Principal;
 use ottla_common::text::lines;
 use ottla_common::topic_name::is_valid_name;
 use ottla_common::types::BrokerId;
+use ottla_operations::acls::{parse_member, parse_role};
 
 use super::yaml::{self, Field, Node};
 use super::{Line, Located, Mistake, ResourceSpec, Spec, flaw, is_secret};
@@ -36,7 +37,7 @@ const QUOTAS: [&str; 5] = [
 ];
 
 pub(crate) fn spec(text: &str) -> Result<Spec, Mistake> {
-    const SECTIONS: [&str; 5] = ["topics", "brokers", "groups", "acls", "quotas"];
+    const SECTIONS: [&str; 6] = ["topics", "brokers", "groups", "roles", "acls", "quotas"];
     let text: String = lines(text).flat_map(|line| [line, "\n"]).collect();
     let empty = || Mistake::new(1, "the file is empty (\"ottla export\" writes one)");
     let document = yaml::document(&text)?.ok_or_else(empty)?;
@@ -48,6 +49,10 @@ pub(crate) fn spec(text: &str) -> Result<Spec, Mistake> {
             "acls" => {
                 let acls = spec.acls.get_or_insert_default();
                 section.list()?.iter().try_for_each(|rule| add_acls(acls, rule))?;
+            }
+            "roles" => {
+                let roles = spec.roles.get_or_insert_default();
+                section.fields()?.iter().try_for_each(|field| add_role(roles, field))?;
             }
             "quotas" => {
                 let quotas = spec.quotas.get_or_insert_default();
@@ -142,6 +147,18 @@ fn with_units(key: &str, field: &Field) -> Result<Located<String>, Mistake> {
     Ok(Located { value, line: field.line })
 }
 
+fn add_role(roles: &mut BTreeMap<String, Located<Role>>, field: &Field) -> Result<(), Mistake> {
+    let name = parse_role(&field.key).map_err(|cause| Mistake::new(field.line, cause))?;
+    let mut role = Role::default();
+    for text in field.texts()? {
+        role.add(parse_member(text).map_err(|cause| field.mistake(cause))?);
+    }
+    match roles.insert(name, Located { value: role, line: field.line }) {
+        Some(_) => Err(field.mistake("it is given twice")),
+        None => Ok(()),
+    }
+}
+
 fn add_acls(acls: &mut BTreeMap<AclBinding, Line>, rule: &Node) -> Result<(), Mistake> {
     let mut names = vec!["user", "operations"];
     names.extend(ACL_RESOURCES.map(|(name, _)| name));
@@ -156,7 +173,7 @@ fn add_acls(acls: &mut BTreeMap<AclBinding, Line>, rule: &Node) -> Result<(), Mi
 
     let mut principals = Vec::new();
     for (text, field) in texts("user")? {
-        principals.push(Principal::parse_user(text).map_err(|cause| field.mistake(cause))?);
+        principals.push(Principal::parse_in_acl(text).map_err(|cause| field.mistake(cause))?);
     }
     let mut operations = BTreeSet::new();
     for (text, field) in texts("operations")? {

@@ -20,7 +20,17 @@ brokers:
 groups:
   "a \"group\": #1\u000a":
     consumer.session.timeout.ms: 50s
+roles:
+  empty: []
+  staff: ["Group:/eng/ops", "User:Role:x", "a,b", alice]
 acls:
+  - user: "Group:temps"
+    operations: [Read]
+    topic: pay
+    deny: true
+  - user: "Role:staff"
+    operations: [Read]
+    topic: pay
   - user: "*"
     operations: [Write]
     topic: "1.10"
@@ -112,6 +122,8 @@ fn a_mistake_is_refused_with_its_line_and_cause() {
         (acl("topic: t\n  deny: ture"), 5, "expected true or false"),
         (acl("cluster: true"), 2, "has no operation Read"),
         (acl("prefix: true"), 2, "the ACL needs a topic"),
+        ("roles:\n  a: ['Role:b']".to_owned(), 2, "holds users and groups"),
+        ("roles:\n  a b: []".to_owned(), 2, "a role's name has"),
         ("quotas:\n- user: u".to_owned(), 2, "needs a limit"),
         ("quotas:\n- user: '*'".to_owned(), 2, "user-default: true"),
         ("quotas:\n- user: u\n  request_percentage: 1,5".to_owned(), 3, "expected a number"),
@@ -165,4 +177,54 @@ fn what_a_cluster_cannot_do_is_placed_on_its_line() {
     assert_eq!(changes.mistakes.iter().map(|mistake| mistake.line).collect::<Vec<_>>(), [3, 8, 10]);
     let line = |cause: &str| changes.list[0].refusal(cause.to_owned()).line;
     assert_eq!([line("bad delete.retention.ms"), line("bad retention.ms"), line("no")], [5, 6, 2]);
+}
+
+#[test]
+fn roles_grow_before_the_acls_change_and_shrink_afterwards() {
+    let acl = |role: &str| format!("acls: [{{user: 'Role:{role}', operations: Read, topic: t}}]");
+    let cluster = format!("roles: {{kept: [a, b], old: []}}\n{}", acl("old"));
+    let file = format!("roles: {{kept: [b, c], new: 'Group:g'}}\n{}", acl("new"));
+    let expected = [
+        "change role \"kept\" + member: User:c",
+        "create role \"new\" + member: Group:g",
+        "create ACL: Allow Role:new to Read Topic \"t\" from *",
+        "remove ACL: Allow Role:old to Read Topic \"t\" from *",
+        "change role \"kept\" - member: User:a",
+        "remove role \"old\"",
+    ];
+    assert_eq!(diff(&file, &cluster, true).0, expected);
+    assert_eq!(diff(&file, &cluster, false).0, expected[..3]);
+
+    for (file, cluster, cause) in [
+        ("roles: {}", cluster.as_str(), "the file lacks the role old"),
+        (
+            acl("typo").as_str(),
+            cluster.as_str(),
+            "neither the file nor the cluster has the role typo",
+        ),
+        ("roles: {old: a}", acl("old").as_str(), "would put a stored ACL into effect"),
+        ("roles: {new: a}", "topics: {}", "authorizer.class.name"),
+    ] {
+        let mistakes = diff(file, cluster, true).1.mistakes;
+        assert!(mistakes.len() == 1 && mistakes[0].cause.contains(cause), "{mistakes:?}");
+    }
+    assert!(diff("acls: []", &acl("missing"), true).0.is_empty());
+}
+
+#[test]
+fn a_file_that_is_older_than_roles_still_names_users() {
+    let acls = |users: &str| format!("acls: [{{user: [{users}], operations: Read, topic: t}}]\n");
+    let file = acls("'Role:x', 'role:x', 'group:ops'");
+    let cluster = acls("'User:Role:x', 'User:role:x', 'User:group:ops'");
+    let changes = |file: &str, cluster: &str| {
+        let [file, cluster] = [file, cluster].map(|text| parse::spec(text).unwrap());
+        Changes::between(&file.read_for(&cluster), &cluster, true)
+    };
+    let same = changes(&file, &cluster);
+    assert!(same.list.is_empty() && same.mistakes.is_empty(), "{same:?}");
+
+    // Where roles are in use, a misspelled one must not become a user.
+    let with_role = |text: &str| format!("{text}roles: {{y: []}}\n");
+    assert_eq!(changes(&with_role(&file), &cluster).mistakes.len(), 1);
+    assert_eq!(changes(&file, &with_role(&cluster)).mistakes.len(), 1);
 }

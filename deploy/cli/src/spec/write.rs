@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use ottla_client::admin::{ClientQuotaEntity, ConfigResourceType};
 use ottla_client::units;
-use ottla_common::acl::{AclBinding, AclEntry, PatternType, Permission, WILDCARD};
+use ottla_common::acl::{AclBinding, AclEntry, PatternType, Permission, Role, WILDCARD};
 
 use super::parse::ACL_RESOURCES;
-use super::{Line, ResourceSpec, Spec, flaw, is_transient};
+use super::{Line, Located, ResourceSpec, Spec, is_transient};
 
 pub(crate) fn text(spec: &Spec) -> String {
     let mut lines = Vec::new();
@@ -33,7 +33,8 @@ pub(crate) fn text(spec: &Spec) -> String {
             lines.extend(nested(section, entries));
         }
     }
-    lines.extend(spec.acls.iter().flat_map(acls));
+    lines.extend(spec.roles.iter().flat_map(roles));
+    lines.extend(spec.acls.iter().flat_map(|all| acls(all, spec)));
     if let Some(quotas) = &spec.quotas {
         lines.extend(list("quotas", quotas.iter().map(|(entity, has)| quota(entity, has))));
     }
@@ -91,12 +92,31 @@ pub(super) fn with_unit(key: &str, value: &str) -> String {
     texts.find(is_same).unwrap_or_else(|| value.to_owned())
 }
 
-fn acls(acls: &BTreeMap<AclBinding, Line>) -> Vec<String> {
+fn roles(roles: &BTreeMap<String, Located<Role>>) -> Vec<String> {
+    let lines = roles.iter().map(|(name, Located { value: role, .. })| {
+        if role.is_unreadable {
+            return format!(
+                "# Left out: {}",
+                quoted(&format!("{name}: its members are unreadable"))
+            );
+        }
+        // In a list, a comma would end the name.
+        let member = |member: String| match acl_principal(&member) {
+            plain if plain.contains(',') && !plain.starts_with('"') => quoted(&plain),
+            text => text,
+        };
+        let members: Vec<String> = role.members().map(|it| member(it.to_string())).collect();
+        format!("{}: [{}]", scalar(name), members.join(", "))
+    });
+    nested("roles", lines.collect())
+}
+
+fn acls(acls: &BTreeMap<AclBinding, Line>, spec: &Spec) -> Vec<String> {
     let mut rules: BTreeMap<_, Vec<&str>> = BTreeMap::new();
     let mut left_out = Vec::new();
     for acl in acls.keys() {
         let AclEntry { principal, host, operation, permission } = &acl.entry;
-        match flaw(acl) {
+        match spec.lack_of_effect(acl) {
             Some(flaw) => {
                 left_out.push(format!("# Left out: {}", quoted(&format!("{acl}: {flaw}"))))
             }
@@ -109,7 +129,7 @@ fn acls(acls: &BTreeMap<AclBinding, Line>) -> Vec<String> {
     let items = rules.into_iter().map(|((principal, pattern, permission, host), operations)| {
         let resource = ACL_RESOURCES.iter().find(|(_, kind)| *kind == pattern.resource_type);
         let mut lines = vec![
-            format!("user: {}", user(principal.strip_prefix("User:").unwrap_or(principal))),
+            format!("user: {}", acl_principal(principal)),
             format!("operations: [{}]", operations.join(", ")),
             match resource {
                 Some((key, _)) => format!("{key}: {}", scalar(&pattern.name)),
@@ -123,6 +143,11 @@ fn acls(acls: &BTreeMap<AclBinding, Line>) -> Vec<String> {
         lines
     });
     [left_out, list("acls", items)].concat()
+}
+
+/// A user without its type, where that is possible, and a group or a role with it.
+fn acl_principal(principal: &str) -> String {
+    principal.strip_prefix("User:").map_or_else(|| scalar(principal), user)
 }
 
 /// A name with a colon keeps its type, which could otherwise be taken from the name.

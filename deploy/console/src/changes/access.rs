@@ -10,7 +10,7 @@ use ottla_common::acl::{
 use ottla_common::config::Secret;
 use ottla_common::principal::Principal;
 use ottla_common::scram::{ITERATIONS_DEFAULT, ScramMechanism};
-use ottla_operations::{quotas, users};
+use ottla_operations::{acls, quotas, users};
 
 use super::form::{Done, Form, Plan, effect, field};
 use crate::failure::{Failure, Outcome};
@@ -52,6 +52,7 @@ pub(super) async fn delete_user(visit: &Visit, form: &mut Form) -> Outcome<Plan>
     let mechanisms: Vec<ScramMechanism> = found.into_keys().collect();
     form.begin(&format!("Delete user {name}"), "Delete user", "/users");
     form.note("Its clients can no longer log in. Its ACLs and quotas stay.");
+    form.note("It loses the rights of its roles.");
     form.confirm(&name);
     let effects = mechanisms.iter().map(|it| effect(&name, it.name(), "deleted")).collect();
     let is_own = visit.viewer.login.as_ref().is_some_and(|login| login.user == name);
@@ -104,8 +105,8 @@ fn acl_command(visit: &Visit, verb: &str, acl: &AclBinding) -> String {
 
 pub(super) async fn add_acl(visit: &Visit, form: &mut Form) -> Outcome<Plan> {
     form.begin("Add ACL", "Add ACL", "/acls");
-    let user =
-        form.text(field("principal", "User").required().hint("Such as alice, or * for all."));
+    let hint = "Such as alice, Group:ops, Role:admins, or * for all.";
+    let user = form.text(field("principal", "User").required().hint(hint));
     let permissions = [("Allow", "Allow"), ("Deny", "Deny")];
     let operations: Vec<_> = AclOperation::VALUES.iter().map(|it| (it.name(), it.name())).collect();
     let types: Vec<_> = ResourceType::VALUES.iter().map(|it| (it.name(), it.name())).collect();
@@ -122,7 +123,7 @@ pub(super) async fn add_acl(visit: &Visit, form: &mut Form) -> Outcome<Plan> {
         ("host", form.text(field("host", "Client address").starting_with("*").required())),
     ];
     form.complete()?;
-    values.push(("principal", Principal::parse_user(&user)?.to_string()));
+    values.push(("principal", Principal::parse_any(&user)?.to_string()));
     let value =
         |key: &str| values.iter().find(|it| it.0 == key).map(|it| it.1.clone()).unwrap_or_default();
     let mut acl = binding(&value).map_err(|error| error.to_string())?;
@@ -135,6 +136,9 @@ pub(super) async fn add_acl(visit: &Visit, form: &mut Form) -> Outcome<Plan> {
     }
     let (effects, command) = (acl_effects(&acl, true), acl_command(visit, "add", &acl));
     let admin = visit.admin().await?;
+    if let Some(cause) = acls::obstacle(&admin, &acl.entry.principal).await? {
+        return Err(Failure::invalid(&format!("the ACL would not apply: {cause}")));
+    }
     let run = async move {
         admin.create_acls(std::slice::from_ref(&acl)).await?;
         Ok(Done { message: format!("Added the ACL: {acl}"), next: "/acls".to_owned() })

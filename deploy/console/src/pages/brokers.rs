@@ -72,7 +72,11 @@ pub(super) fn list(visit: &Visit) -> Outcome<Page> {
     if snapshot.has_traffic {
         columns.extend([digits("Out"), digits("In"), unlabelled("Trend")]);
     }
-    let body = html! { (table("Brokers", &columns, rows)) (disks(&snapshot.brokers)) };
+    let body = html! {
+        (table("Brokers", &columns, rows))
+        (disks(&snapshot.brokers))
+        (super::bucket::section(&snapshot.bucket))
+    };
     Ok(Page { actions: ui::why_button(&Subject::Cluster), ..Page::new("Brokers", body) })
 }
 

@@ -29,6 +29,10 @@ pub(crate) fn results(visit: &Visit) -> Markup {
     let groups = snapshot.groups.iter().filter(|it| *it.id != *typed);
     let groups = snapshot.group(typed).into_iter().chain(groups);
     add(Icon::Group, "Group", &mut groups.map(|it| &*it.id), links::group);
+    if let Some(Ok(rows)) = snapshot.connect.as_deref() {
+        let mut names = rows.iter().map(|row| row.connector.name.as_str());
+        add(Icon::Connector, "Connector", &mut names, links::connector);
+    }
     for section in sections(visit).filter(|section| filter.matches(section.label)) {
         found.push((section.icon, "Page", section.label.to_owned(), section.href.to_owned()));
     }

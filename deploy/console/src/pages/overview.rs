@@ -76,7 +76,8 @@ fn problem_row(problem: &Problem) -> Markup {
             (Icon::Alert)
             b { (problem.title) }
             p { (ui::message(&problem.sentence)) }
-            (ui::why_button(&problem.subject))
+            @if let Some(page) = &problem.page { a.button href=(page) { "Show" } }
+            @else { (ui::why_button(&problem.subject)) }
         }
     }
 }

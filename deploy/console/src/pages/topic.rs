@@ -39,12 +39,16 @@ pub(super) async fn page(visit: &Visit, name: &str, tab: &str) -> Outcome<Page> 
     let subject = Subject::Topic(name.to_owned());
     let replicas = format!("× {}", count_of(topic.replication_factor(), "replica"));
     let bytes_in = topic.flow.bytes_in.map(text::byte_rate).unwrap_or_default();
+    let bucket = &visit.snapshot().bucket;
+    let is_tiered = bucket.topics.get(name).is_some_and(|tiers| tiers.is_tiered);
+    let remote = bucket.remote_bytes(name, topic.logs.len()).and_then(|it| i64::try_from(it).ok());
     let body = html! {
         (super::overview::problems_of(visit, &subject))
         dl #figures .figures data-live {
             (ui::figure("Partitions", html! { (text::count(topic.logs.len() as i64)) }, &replicas))
             (ui::figure("Offsets", html! { (text::count(topic.offsets)) }, ""))
-            (ui::figure("Size", ui::size(topic.size_bytes), ""))
+            (ui::figure("Size", ui::size(topic.size_bytes), if is_tiered { "on disk" } else { "" }))
+            @if is_tiered { (ui::figure("In the bucket", ui::size(remote), "")) }
             (ui::figure("Records in", ui::amount(topic.flow.records_in, text::rate), &bytes_in))
             (ui::figure("Groups", html! { (text::count(topic.groups.len() as i64)) }, ""))
         }

@@ -50,6 +50,7 @@ pub(crate) async fn respond(
         let _permits = permits;
         let written = tokio::select! {
             () = sender.closed() => return,
+            failure = query::session_end(&visit) => Err(failure),
             written = write(&visit, &topic, search, is_csv, &sender) => written,
         };
         if let Err(Failure { message, .. }) = written {

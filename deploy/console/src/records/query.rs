@@ -13,6 +13,8 @@ use crate::visit::Visit;
 /// The parameters that select records and say how to show them; `cursor` continues a selection.
 pub(crate) const PARAMETERS: [&str; 6] = ["q", "order", "partition", "committed", "keys", "values"];
 
+const SESSION_ENDED: &str = "the session has ended; log in again";
+
 pub(crate) const ORDERS: [(&str, &str, Order); 3] = [
     ("", "Newest", Order::NewestFirst),
     ("oldest", "Oldest", Order::OldestFirst),
@@ -65,8 +67,9 @@ pub(crate) async fn start(visit: &Visit, mut options: SearchOptions) -> Outcome<
 
 /// The right to run one stream, of the visitor's share and of the console's.
 pub(crate) fn stream_permits(visit: &Visit) -> Outcome<[OwnedSemaphorePermit; 2]> {
-    let [own, shared] = [&visit.viewer.streams, &visit.permits.streams]
-        .map(|permits| permits.clone().try_acquire_owned());
+    let own = visit.session.as_ref().map_or(&visit.viewer.streams, |session| &session.streams);
+    let [own, shared] =
+        [own, &visit.permits.streams].map(|permits| permits.clone().try_acquire_owned());
     match (own, shared) {
         (Ok(own), Ok(shared)) => Ok([own, shared]),
         _ => Err(Failure::unavailable(
@@ -78,9 +81,18 @@ pub(crate) fn stream_permits(visit: &Visit) -> Outcome<[OwnedSemaphorePermit; 2]
 /// Fails once the visitor has logged out, which also ends their streams.
 pub(crate) fn check_session(visit: &Visit) -> Outcome<()> {
     match visit.session.as_ref().is_some_and(|session| session.has_ended()) {
-        true => Err(Failure::unavailable("the session has ended; log in again")),
+        true => Err(Failure::unavailable(SESSION_ENDED)),
         false => Ok(()),
     }
+}
+
+/// Completes with the same failure, for a stream that waits for records or for its reader.
+pub(crate) async fn session_end(visit: &Visit) -> Failure {
+    match &visit.session {
+        Some(session) => session.ended().await,
+        None => std::future::pending().await,
+    }
+    Failure::unavailable(SESSION_ENDED)
 }
 
 /// The URL of `path` with the same selection of records, and further parameters.

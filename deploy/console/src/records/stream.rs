@@ -26,6 +26,7 @@ pub(crate) fn respond(visit: Visit, topic: String) -> HttpResponse {
     tasks::spawn(async move {
         let end = tokio::select! {
             () = sender.closed() => return,
+            failure = query::session_end(&visit) => Err(failure),
             end = run(&visit, &topic, &sender) => end,
         };
         let end = end.unwrap_or_else(|failure| ui::note(Tone::Bad, &failure.message));

@@ -13,6 +13,8 @@ use ottla_client::cluster::{
 use ottla_common::clock::{monotonic_ms, wall_time_ms};
 use ottla_common::kafka_client::ClientError;
 use ottla_common::types::{BrokerId, TopicPartition};
+use ottla_operations::bucket::BucketStatus;
+use ottla_operations::connect::ConnectClient;
 use ottla_operations::mirror;
 use ottla_operations::rates::{Rate, TrafficReading};
 use ottla_protocol::error_code::ErrorCode;
@@ -21,12 +23,14 @@ use ottla_protocol::metadata_age;
 
 use super::groups::{self, CountedLags};
 use super::{BrokerRow, Disk, Flow, LogRange, Snapshot, TopicRow, Totals};
+use crate::connect::ConnectPoller;
 use crate::limits::{DENIED_PAUSE_MS, DISKS_EVERY_MS};
 
 /// The time over which [`TopicRow::steady_rate`] averages.
 const STEADY_S: f64 = 30.0;
 const CLIENTS_MAX: usize = 20;
 const MIRRORS_TIMEOUT: Duration = Duration::from_secs(5);
+const BUCKET_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) struct SnapshotReader {
     admin: Admin,
@@ -38,10 +42,11 @@ pub(crate) struct SnapshotReader {
     /// When the end offsets were last read, on the monotonic clock.
     ends_at_ms: u64,
     counted: CountedLags,
+    connect: Option<ConnectPoller>,
 }
 
 impl SnapshotReader {
-    pub(crate) fn new(admin: Admin) -> Self {
+    pub(crate) fn new(admin: Admin, connect: Option<ConnectClient>) -> Self {
         Self {
             admin,
             traffic: None,
@@ -50,6 +55,7 @@ impl SnapshotReader {
             denied_until_ms: 0,
             ends_at_ms: 0,
             counted: HashMap::new(),
+            connect: connect.map(ConnectPoller::new),
         }
     }
 
@@ -63,6 +69,9 @@ impl SnapshotReader {
             topics: metadata.topics().map(topic).collect(),
             ..Snapshot::default()
         };
+        if let Some(poller) = &mut self.connect {
+            snapshot.connect = poller.poll(&self.admin).await;
+        }
         // Commits before ends, so that no commit seems to lie beyond the end of its log.
         groups::read(&self.admin, &metadata, &mut snapshot).await;
         let elapsed_s = self.read_offsets(&mut snapshot).await;
@@ -71,6 +80,7 @@ impl SnapshotReader {
             if snapshot.has_traffic {
                 let links = mirror::links(&self.admin, MIRRORS_TIMEOUT).await;
                 snapshot.mirrors = links.unwrap_or_else(|_| previous.mirrors.clone());
+                snapshot.bucket = BucketStatus::read(self.admin.cluster(), BUCKET_TIMEOUT).await;
             }
             let has_changed = snapshot.topics.len() != previous.topics.len();
             if monotonic_ms() >= self.log_dirs_due_ms || has_changed {

@@ -22,17 +22,19 @@ const fn section(label: &'static str, href: &'static str, icon: Icon) -> Section
     Section { label, href, icon, heading: "" }
 }
 
-pub(crate) const SECTIONS: [Section; 12] = [
+pub(crate) const SECTIONS: [Section; 14] = [
     section("Overview", "/", Icon::Overview),
     section("Topics", "/topics", Icon::Topic),
     section("Groups", "/groups", Icon::Group),
     section("Schemas", "/schemas", Icon::Schema),
+    section("Connectors", "/connectors", Icon::Connector),
     section("Transactions", "/transactions", Icon::Transaction),
     Section { heading: "Cluster", ..section("Brokers", "/brokers", Icon::Broker) },
     section("Coordinators", "/coordinators", Icon::Coordinator),
     section("Mirrors", "/mirrors", Icon::Mirror),
     section("Deleted topics", "/deleted-topics", Icon::Trash),
     Section { heading: "Access", ..section("Users", "/users", Icon::User) },
+    section("Roles", "/roles", Icon::Group),
     section("ACLs", "/acls", Icon::Shield),
     section("Quotas", "/quotas", Icon::Gauge),
 ];
@@ -40,7 +42,12 @@ pub(crate) const SECTIONS: [Section; 12] = [
 /// The sections that this cluster has a use for.
 pub(crate) fn sections(visit: &Visit) -> impl Iterator<Item = Section> {
     let has_mirrors = !visit.snapshot().mirrors.is_empty();
-    SECTIONS.into_iter().filter(move |section| has_mirrors || section.href != "/mirrors")
+    let has_connect = visit.options.connect.is_some();
+    SECTIONS.into_iter().filter(move |section| match section.href {
+        "/mirrors" => has_mirrors,
+        "/connectors" => has_connect,
+        _ => true,
+    })
 }
 
 const KEYS: [(&str, &str); 7] = [
@@ -216,7 +223,11 @@ fn outage(visit: &Visit) -> Markup {
                 div.note.bad {
                     (Icon::Alert)
                     p {
-                        b { "The cluster does not answer. " }
+                        @if visit.viewer.sign_on().is_some_and(|it| it.is_expired()) {
+                            b { "Your login cannot be renewed right now. " }
+                        } @else {
+                            b { "The cluster does not answer. " }
+                        }
                         @if at_ms > 0 {
                             "This data is " (duration(wall_time_ms() - at_ms)) " old. "
                         }

@@ -21,6 +21,7 @@ http.listen=0.0.0.0:9181
 tls.key.store=/etc/ottla/server.pem
 tls.trust.store=/etc/ottla/ca.pem
 tls.client.auth=none
+kafka.tls.client.auth=broker
 peer.tls=true
 auth.required=digest
 config.providers=env,file
@@ -65,6 +66,16 @@ config.providers.env.param.allowlist.pattern=NAMESPACE
 config.providers.file.param.allowed.paths=/etc/ottla/broker.secrets
 {{- range list "coordinator.password" "sasl.scram.initial.users" "delegation.token.secret.key" "http.auth.token" }}
 {{ . }}=${file:/etc/ottla/broker.secrets:{{ . }}}
+{{- end }}
+{{- with $root.Values.bucket }}
+{{- if .url }}
+bucket.url={{ .url }}
+bucket.s3.region={{ .region }}
+bucket.s3.credentials={{ required "bucket.url needs bucket.credentials" .credentials }}
+bucket.s3.endpoint={{ required "bucket.url needs bucket.endpoint: amazon, or a server's URL" .endpoint }}
+{{- if and (eq .credentials "environment") (not .secret) }}{{ fail "bucket.credentials=environment needs bucket.secret" }}{{ end }}
+{{- else if or .endpoint .credentials }}{{ fail "bucket.url is missing" }}
+{{- end }}
 {{- end }}
 {{- end }}
 

@@ -48,11 +48,18 @@ spec:
         checksum/config: {{ include "ottla.broker.properties" (list . 0) | sha256sum }}
     spec:
       terminationGracePeriodSeconds: 180
+      {{- with (.Values.bucket).serviceAccount }}
+      serviceAccountName: {{ . | quote }}
+      {{- end }}
       {{- include "ottla.pod" . | nindent 6 }}
       {{- include "ottla.placement" (list "broker" $values) | nindent 6 }}
       containers:
         - name: broker
           args: ["broker", "--config", "/etc/ottla/$(POD).properties"]
+          {{- with (.Values.bucket).secret }}
+          envFrom:
+            - secretRef: {name: {{ . | quote }}}
+          {{- end }}
           ports:
             - {name: kafka, containerPort: 9092}
             - {name: http, containerPort: 9180}

@@ -20,7 +20,7 @@ earlier=$binaries
 if [ $# -gt 1 ]; then
     earlier=$work/$2/target/debug
     # An earlier broker may stop without resetting new connections, which franz-go does not retry by default (see
-    # "Upgrade" in docs/operations.md).
+    # docs/operate/upgrade.md).
     export RETRY_EOF=1
     if [ ! -x "$earlier/ottla-broker" ] || [ ! -x "$earlier/ottla-coordinator" ] || [ ! -x "$earlier/ottla" ]; then
         git -C "$here" cat-file -e "$2^{commit}" || { echo "skipped: this clone lacks the commit $2"; exit 77; }

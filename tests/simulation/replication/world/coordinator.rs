@@ -28,7 +28,12 @@ impl ReplicationWorld {
             let known = image.brokers.get(&id).is_some_and(|other| other.broker_epoch == epoch);
             (known || has_bug) && disk(id).may_join(disk(own_id), is_needed)
         };
-        let round = IsrRound { now_ms: now, lag_time_max_ms: LAG, is_welcome: &is_welcome };
+        let round = IsrRound {
+            now_ms: now,
+            lag_time_max_ms: LAG,
+            is_welcome: &is_welcome,
+            keeps_eligible: true,
+        };
         let Some(proposal) = leadership.propose(&round, own, settings) else {
             return Ok(());
         };
@@ -186,6 +191,7 @@ impl ReplicationWorld {
             image.log_reports.disks.clear();
         }
         let rules = |_: &str| ElectionRules {
+            keeps_eligible: true,
             min_insync_replicas: self.settings.min_insync,
             unclean_allowed: false,
         };
@@ -318,6 +324,7 @@ impl ReplicationWorld {
                 rack: None,
                 shutting_down: false,
                 open_listeners: Vec::new(),
+                log_dirs: Default::default(),
             };
             image.brokers.insert(*id, Arc::new(broker));
         }

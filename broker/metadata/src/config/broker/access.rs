@@ -22,6 +22,8 @@ pub struct AccessConfig {
     /// As text, since reading a config opens no files: the stores are read when the broker starts.
     pub coordinator_login: BTreeMap<String, Secret>,
     pub coordinator_set_acl: bool,
+    /// The keytabs with which mirrors may log in to their sources.
+    pub mirror_keytabs: Vec<String>,
     pub http_token: Option<Secret>,
     /// `None` if the HTTP port has no TLS.
     pub http_key_store: Option<Store>,
@@ -41,6 +43,7 @@ impl AccessConfig {
         Self {
             coordinator_login: login.collect(),
             coordinator_set_acl: read.boolean("coordinator.set.acl"),
+            mirror_keytabs: read.list("mirror.kerberos.keytabs"),
             http_token: token.cloned().map(Secret::new),
             http_key_store: read.checked(http_key_store(read)),
             insecure_listeners: file.contains_key(insecure).then(|| read.list(insecure)),

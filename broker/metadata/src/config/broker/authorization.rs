@@ -97,6 +97,26 @@ mod tests {
     }
 
     #[test]
+    fn a_path_of_group_claims_that_could_match_nothing_is_refused() {
+        let read = |paths| {
+            BrokerConfig::from_properties([
+                ("node.id", "1"),
+                ("log.dirs", "/data"),
+                ("listeners", "PLAINTEXT://:1,SASL_PLAINTEXT://:2"),
+                ("sasl.enabled.mechanisms", "OAUTHBEARER"),
+                ("sasl.oauthbearer.jwks.endpoint.url", "file:/keys"),
+                ("sasl.oauthbearer.expected.audience", "ottla"),
+                ("sasl.oauthbearer.expected.issuer", "issuer"),
+                ("listener.name.sasl_plaintext.sasl.oauthbearer.groups.claim.names", paths),
+            ])
+        };
+        let config = read("$.groups, a.b").unwrap();
+        assert_eq!(config.sasl.listeners["SASL_PLAINTEXT"].group_claims(), ["groups", "a.b"]);
+        assert!(!read("").unwrap().sasl.reads_groups());
+        assert!(read("$.groups[*]").is_err() && read("\"groups\"").is_err());
+    }
+
+    #[test]
     fn a_super_user_that_no_client_can_be_draws_a_warning() {
         for (users, advice) in [
             ("team:bob", Some("User:team:bob")),

@@ -8,6 +8,7 @@ use ottla_common::cluster_tree::Endpoint;
 use ottla_common::config::{ConfigError, Settings};
 
 use super::{BrokerLayers, Problem, Read, keys, listeners};
+use crate::config::cordon::absolute;
 use crate::config::keys::{Effect, retired};
 use crate::config::relations::{Violation, violations};
 use crate::config::typed_values::TypedValues as _;
@@ -156,11 +157,11 @@ pub(super) fn log_dirs(read: &Read<'_>) -> Result<Vec<PathBuf>, Problem> {
                 format!("{dir:?} would be a folder with quotes in its name; leave them out");
             return Err(Problem::new("log.dirs", reason));
         }
-        if dirs.iter().take(index).any(|other| other == dir) {
+        if dirs.iter().take(index).any(|other| absolute(other) == absolute(dir)) {
             return Err(Problem::new("log.dirs", format!("{dir} is listed twice")));
         }
     }
-    Ok(dirs.into_iter().map(PathBuf::from).collect())
+    Ok(dirs.iter().map(|dir| absolute(dir)).collect())
 }
 
 pub(super) fn replication_factor(read: &Read<'_>) -> Result<i16, Problem> {

@@ -14,6 +14,10 @@ pub struct GroupsConfig {
     pub group_min_session_timeout_ms: i32,
     pub group_max_session_timeout_ms: i32,
     pub group_max_size: u32,
+    /// Whether `group.coordinator.rebalance.protocols` has `consumer`.
+    pub offers_consumer: bool,
+    /// Whether it has `streams`.
+    pub offers_streams: bool,
     /// `group.consumer.*`.
     pub consumer: ConsumerGroupsConfig,
     pub share: ShareGroupsConfig,
@@ -35,7 +39,11 @@ impl GroupsConfig {
     /// The types and ranges of the keys are in `config/keys/groups.rs`. Valid values fit the `i16`
     /// fields.
     pub(super) fn read(read: &Read<'_>) -> Self {
+        let protocols = read.list("group.coordinator.rebalance.protocols");
+        let offers = |name: &str| protocols.iter().any(|it| it.eq_ignore_ascii_case(name));
         Self {
+            offers_consumer: offers("consumer"),
+            offers_streams: offers("streams"),
             group_initial_rebalance_delay_ms: read.u64("group.initial.rebalance.delay.ms"),
             group_min_session_timeout_ms: read.i32("group.min.session.timeout.ms"),
             group_max_session_timeout_ms: read.i32("group.max.session.timeout.ms"),

@@ -1,10 +1,11 @@
-//! Turns the users that Kafka's variables name into settings: those of the JAAS file in
-//! `KAFKA_OPTS`, and Bitnami's `KAFKA_CLIENT_USERS`. Called by [`super::Variables`].
+//! Turns the logins that Kafka's variables name into settings: the users and the keytab of the JAAS
+//! file in `KAFKA_OPTS`, and Bitnami's `KAFKA_CLIENT_USERS`. Called by [`super::Variables`].
 
 use std::collections::BTreeMap;
 
 use ottla_common::config::{ConfigError, Settings, Source};
 use ottla_common::jaas::{self, Token};
+use ottla_common::kerberos::{self, KRB5_MODULE};
 use ottla_common::text::read_text;
 
 use super::{Environment, listeners};
@@ -14,6 +15,7 @@ const USERS: &str = "KAFKA_CLIENT_USERS";
 const PASSWORDS: &str = "KAFKA_CLIENT_PASSWORDS";
 
 const JAAS_OPTION: &str = "-Djava.security.auth.login.config=";
+const KRB5_OPTION: &str = "-Djava.security.krb5.conf=";
 const MECHANISMS: &str = "sasl.enabled.mechanisms";
 const INITIAL_USERS: &str = "sasl.scram.initial.users";
 
@@ -23,6 +25,7 @@ type Users = BTreeMap<String, String>;
 #[derive(Clone, Default)]
 pub(super) struct LoginVariables {
     jaas_file: Option<String>,
+    krb5_file: Option<String>,
     names: Vec<String>,
     passwords: Vec<String>,
 }
@@ -35,8 +38,11 @@ impl LoginVariables {
             items.filter(|item| !item.is_empty()).map(str::to_owned).collect()
         };
         let options = text(OPTIONS).split_whitespace().map(|word| word.replace(['"', '\''], ""));
-        let mut files = options.filter_map(|word| Some(word.strip_prefix(JAAS_OPTION)?.to_owned()));
-        Self { jaas_file: files.next_back(), names: list(USERS), passwords: list(PASSWORDS) }
+        let file = |option: &str| {
+            options.clone().rev().find_map(|word| Some(word.strip_prefix(option)?.to_owned()))
+        };
+        let (jaas_file, krb5_file) = (file(JAAS_OPTION), file(KRB5_OPTION));
+        Self { jaas_file, krb5_file, names: list(USERS), passwords: list(PASSWORDS) }
     }
 
     /// The variables that were read.
@@ -55,7 +61,10 @@ impl LoginVariables {
                 set(settings, MECHANISMS, "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512".to_owned(), USERS);
             }
             let mechanisms = find(settings, &format!("{prefix}{MECHANISMS}"));
-            let mechanisms = mechanisms.unwrap_or_else(|| settings.text(MECHANISMS, ""));
+            let mechanisms = mechanisms.unwrap_or_else(|| settings.text(MECHANISMS, "GSSAPI"));
+            if mechanisms.contains("GSSAPI") {
+                is_needed |= self.add_keytab(settings, &listener)?;
+            }
             let key = format!("{prefix}plain.sasl.jaas.config");
             if mechanisms.contains("PLAIN")
                 && find(settings, &key).is_none()
@@ -75,19 +84,36 @@ impl LoginVariables {
         Ok(is_needed)
     }
 
+    /// Gives a listener the `Krb5LoginModule` of the JAAS file, unless `settings` has one. Returns
+    /// whether it did.
+    fn add_keytab(&self, settings: &mut Settings, listener: &str) -> Result<bool, ConfigError> {
+        if let Some(file) = &self.krb5_file {
+            let place = format!("${OPTIONS}");
+            let checked = kerberos::check_java_config_file(file);
+            checked.map_err(|reason| ConfigError::Malformed { place, reason })?;
+        }
+        let key =
+            format!("listener.name.{}.gssapi.sasl.jaas.config", listener.to_ascii_lowercase());
+        let Some(file) = self.jaas_file.as_ref().filter(|_| find(settings, &key).is_none()) else {
+            return Ok(false);
+        };
+        let read =
+            |text: &str| Ok(kerberos::krb5_module_in(section_of(&jaas::tokens(text)?, listener)?));
+        let Some(module) = read_file(file, read)? else { return Ok(false) };
+        let mut text = format!("{KRB5_MODULE} required");
+        for (name, value) in &module.options {
+            text += &format!(" {}={}", jaas::quoted(name), jaas::quoted(value.expose()));
+        }
+        set(settings, &key, text + ";", OPTIONS);
+        Ok(true)
+    }
+
     /// A listener's users, and the variable that names them.
     fn plain_users(&self, listener: &str) -> Result<Option<(Users, &'static str)>, ConfigError> {
         let Some(file) = &self.jaas_file else {
             return Ok(Some((self.listed_users()?, USERS)).filter(|(users, _)| !users.is_empty()));
         };
-        let text = read_text(file).map_err(|error| format!("cannot read it: {error}"));
-        let users = text.and_then(|text| users_in_file(&text, listener)).map_err(|reason| {
-            ConfigError::Malformed {
-                place: format!("{file} (the JAAS file in ${OPTIONS})"),
-                reason,
-            }
-        })?;
-        Ok(Some((users, OPTIONS)))
+        Ok(Some((read_file(file, |text| users_in_file(text, listener))?, OPTIONS)))
     }
 
     fn listed_users(&self) -> Result<Users, ConfigError> {
@@ -126,10 +152,18 @@ fn sasl_listeners(settings: &Settings) -> Vec<String> {
     names
 }
 
-/// The users of PLAIN in the listener's own section of a JAAS file, or else in `KafkaServer`. Any
-/// word of the file may be a password, so errors quote none.
-fn users_in_file(text: &str, listener: &str) -> Result<Users, String> {
-    let tokens = jaas::tokens(text)?;
+/// Any word of the JAAS file may be a password, so the errors of `parse` must quote none.
+fn read_file<T>(
+    file: &str,
+    parse: impl FnOnce(&str) -> Result<T, String>,
+) -> Result<T, ConfigError> {
+    let text = read_text(file).map_err(|error| format!("cannot read it: {error}"));
+    let place = format!("{file} (the JAAS file in ${OPTIONS})");
+    text.and_then(|text| parse(&text)).map_err(|reason| ConfigError::Malformed { place, reason })
+}
+
+/// The listener's own section of a JAAS file, or else `KafkaServer`.
+fn section_of<'a>(tokens: &'a [Token], listener: &str) -> Result<&'a [Token], String> {
     let section = |name: &str| {
         let head = [Token::Text(name.to_owned()), Token::Sign('{')];
         let start = tokens.windows(2).position(|pair| pair == head)?;
@@ -137,7 +171,13 @@ fn users_in_file(text: &str, listener: &str) -> Result<Users, String> {
     };
     let own = format!("{}.KafkaServer", listener.to_ascii_lowercase());
     let section = section(&own).or_else(|| section("KafkaServer"));
-    let section = section.ok_or("there is no section KafkaServer")?;
+    section.ok_or_else(|| "there is no section KafkaServer".to_owned())
+}
+
+/// The users of PLAIN in the listener's section of a JAAS file.
+fn users_in_file(text: &str, listener: &str) -> Result<Users, String> {
+    let tokens = jaas::tokens(text)?;
+    let section = section_of(&tokens, listener)?;
     let class = Token::Text(jaas::PLAIN_MODULE.to_owned());
     let modules = section.split(|token| *token == Token::Sign(';'));
     let modules = modules.filter(|module| module.first() == Some(&class));

@@ -143,9 +143,6 @@ fn reason_of_key(key: &ConfigKey, setting: &Setting) -> Option<String> {
             let is_known = [RACK_AWARE_SELECTOR, LEADER_SELECTOR].contains(&setting.value.trim());
             (!is_known).then(|| format!("there are {RACK_AWARE_SELECTOR} and {LEADER_SELECTOR}"))
         }
-        Effect::Works if key.name == "cordoned.log.dirs" => {
-            Some("it counts only where it is set at run time (`ottla configs`)".to_owned())
-        }
         Effect::Works | Effect::Refused(_) => None,
     }
 }

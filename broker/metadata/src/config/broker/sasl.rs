@@ -3,26 +3,31 @@
 
 use std::collections::BTreeMap;
 
+use ottla_common::acl::GROUP_CLAIMS_KEY;
 use ottla_common::cluster_tree::Endpoint;
 use ottla_common::config::Secret;
 use ottla_common::jaas::{self, LoginModule};
 use ottla_common::scram::{self, ScramCredential, ScramMechanism};
 
-use super::{BrokerLayers, Overrides, Problem, Read, keys};
+use super::{BrokerLayers, KerberosConfig, Overrides, Problem, Read, keys};
 use crate::config::listeners::{ListenerKeys, protocol_of};
 use crate::config::typed_values::TypedValues as _;
 
 /// The keys that each SASL listener reads, with or without its prefix.
-pub(crate) const SASL_LISTENER_KEYS: [&str; 17] = [
+pub(crate) const SASL_LISTENER_KEYS: [&str; 21] = [
     "connection.failed.authentication.delay.ms",
     "connections.max.reauth.ms",
     "sasl.enabled.mechanisms",
     "sasl.jaas.config",
+    "sasl.kerberos.principal.to.local.rules",
+    "sasl.kerberos.service.name",
+    "sasl.kerberos.shared.users",
     "sasl.oauthbearer.allow.unverified.audience",
     "sasl.oauthbearer.allow.unverified.issuer",
     "sasl.oauthbearer.clock.skew.seconds",
     "sasl.oauthbearer.expected.audience",
     "sasl.oauthbearer.expected.issuer",
+    GROUP_CLAIMS_KEY,
     "sasl.oauthbearer.jwks.endpoint.refresh.ms",
     "sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms",
     "sasl.oauthbearer.jwks.endpoint.retry.backoff.ms",
@@ -71,6 +76,16 @@ pub struct SaslListenerConfig {
     pub failure_delay_ms: u64,
 }
 
+impl SaslListenerConfig {
+    /// Set if GSSAPI is among the mechanisms.
+    pub fn kerberos(&self) -> Option<&KerberosConfig> {
+        self.mechanisms.iter().find_map(|mechanism| match &mechanism.kind {
+            MechanismKind::Gssapi(kerberos) => Some(kerberos),
+            _ => None,
+        })
+    }
+}
+
 #[derive(Clone, Debug, PartialEq)]
 pub struct MechanismConfig {
     pub kind: MechanismKind,
@@ -84,6 +99,7 @@ pub enum MechanismKind {
     Plain(BTreeMap<String, Secret>),
     Scram(ScramMechanism),
     OauthBearer(OauthConfig),
+    Gssapi(KerberosConfig),
 }
 
 impl MechanismKind {
@@ -92,6 +108,7 @@ impl MechanismKind {
             Self::Plain(_) => "PLAIN",
             Self::Scram(mechanism) => mechanism.name(),
             Self::OauthBearer(_) => "OAUTHBEARER",
+            Self::Gssapi(_) => "GSSAPI",
         }
     }
 }
@@ -110,6 +127,8 @@ pub struct OauthConfig {
     pub issuer: Option<String>,
     pub clock_skew_ms: u64,
     pub subject_claim: String,
+    /// The paths of the claims that hold groups.
+    pub group_claims: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -135,7 +154,23 @@ pub enum InitialCredential {
     Password { password: Secret, iterations: u32 },
 }
 
+impl SaslListenerConfig {
+    /// Empty without OAUTHBEARER.
+    pub fn group_claims(&self) -> &[String] {
+        let claims = self.mechanisms.iter().find_map(|mechanism| match &mechanism.kind {
+            MechanismKind::OauthBearer(oauth) => Some(oauth.group_claims.as_slice()),
+            _ => None,
+        });
+        claims.unwrap_or_default()
+    }
+}
+
 impl SaslConfig {
+    /// Whether any listener reads groups from tokens.
+    pub fn reads_groups(&self) -> bool {
+        self.listeners.values().any(|listener| !listener.group_claims().is_empty())
+    }
+
     pub(super) fn read(read: &Read<'_>, endpoints: &[Endpoint]) -> Self {
         let none = Overrides::new();
         let layers = BrokerLayers { own: &none, all: &none, file: read.layers.file };
@@ -161,7 +196,7 @@ impl SaslConfig {
 
 /// Looks up keys for a listener and, if set, one of its mechanisms.
 #[derive(Clone, Copy)]
-struct Lookup<'a> {
+pub(super) struct Lookup<'a> {
     keys: ListenerKeys<'a>,
     mechanism: Option<&'a str>,
 }
@@ -171,12 +206,12 @@ impl<'a> Lookup<'a> {
         self.keys.prefixed(&format!("{}.{key}", self.mechanism?))
     }
 
-    fn text(&self, key: &str) -> Option<&'a str> {
+    pub(super) fn text(&self, key: &str) -> Option<&'a str> {
         let text = self.of_mechanism(key).or_else(|| self.keys.text(key));
         text.map(str::trim).filter(|text| !text.is_empty())
     }
 
-    fn list(&self, key: &str) -> impl Iterator<Item = &'a str> + use<'a> {
+    pub(super) fn list(&self, key: &str) -> impl Iterator<Item = &'a str> + use<'a> {
         let items = self.text(key).unwrap_or_default().split(',');
         items.map(str::trim).filter(|item| !item.is_empty())
     }
@@ -186,7 +221,11 @@ impl<'a> Lookup<'a> {
         self.text(key).and_then(|text| text.parse().ok()).unwrap_or(0)
     }
 
-    fn problem(&self, key: &'static str, reason: impl std::fmt::Display) -> Problem {
+    pub(super) fn listener_name(&self) -> &'a str {
+        self.keys.listener
+    }
+
+    pub(super) fn problem(&self, key: &'static str, reason: impl std::fmt::Display) -> Problem {
         Problem::new(key, format!("listener {}: {reason}", self.keys.listener))
     }
 
@@ -212,12 +251,13 @@ impl<'a> Lookup<'a> {
                 self.login_module(jaas::SCRAM_MODULE)?;
                 MechanismKind::Scram(mechanism)
             }
+            ("GSSAPI", _) => MechanismKind::Gssapi(KerberosConfig::read(&self)?),
             ("PLAIN", _) => MechanismKind::Plain(self.plain_users()?),
             ("OAUTHBEARER", _) => MechanismKind::OauthBearer(self.oauth()?),
             _ => {
                 let reason = format!(
-                    "{name} is not offered; choose among SCRAM-SHA-512, SCRAM-SHA-256, PLAIN and \
-                     OAUTHBEARER"
+                    "{name} is not offered; choose among SCRAM-SHA-512, SCRAM-SHA-256, PLAIN, \
+                     OAUTHBEARER and GSSAPI"
                 );
                 return Err(self.problem("sasl.enabled.mechanisms", reason));
             }
@@ -239,7 +279,7 @@ impl<'a> Lookup<'a> {
     }
 
     /// As in Kafka, the JAAS text counts only with the prefix of listener and mechanism.
-    fn login_module(&self, class: &str) -> Result<Option<LoginModule>, Problem> {
+    pub(super) fn login_module(&self, class: &str) -> Result<Option<LoginModule>, Problem> {
         let Some(text) = self.of_mechanism("sasl.jaas.config") else { return Ok(None) };
         let problem = |reason: String| self.problem("sasl.jaas.config", reason);
         let module = LoginModule::parse(text).map_err(problem)?;
@@ -296,7 +336,24 @@ impl<'a> Lookup<'a> {
             issuer: self.text(issuer).map(str::to_owned),
             clock_skew_ms: self.number("sasl.oauthbearer.clock.skew.seconds").saturating_mul(1000),
             subject_claim: self.text("sasl.oauthbearer.sub.claim.name").unwrap_or("sub").to_owned(),
+            group_claims: self.group_claims()?,
         })
+    }
+
+    /// Takes the `$.` of a JSONPath. The rest of that language would silently match no claim.
+    fn group_claims(&self) -> Result<Vec<String>, Problem> {
+        let paths = self.list(GROUP_CLAIMS_KEY).map(|path| path.strip_prefix("$.").unwrap_or(path));
+        let checked = paths.map(|path| {
+            if path.is_empty() || path.contains(['[', '*', '"', '\'', '\\']) {
+                let reason = format!(
+                    "{path:?} is not a claim's path; join names with dots and quote nothing, as in \
+                     realm_access.roles"
+                );
+                return Err(self.problem(GROUP_CLAIMS_KEY, reason));
+            }
+            Ok(path.to_owned())
+        });
+        checked.collect()
     }
 }
 
@@ -316,7 +373,8 @@ pub(super) fn unused(name: &str, key: &str, listeners: &[Endpoint]) -> Option<&'
         return Some("it applies only to SASL_PLAINTEXT and SASL_SSL listeners");
     }
     let is_offered = |name: &str| {
-        matches!(name, "PLAIN" | "OAUTHBEARER") || ScramMechanism::from_name(name).is_some()
+        matches!(name, "GSSAPI" | "PLAIN" | "OAUTHBEARER")
+            || ScramMechanism::from_name(name).is_some()
     };
     match keys::mechanism_in(name, key).map(str::to_ascii_uppercase) {
         None if key == "sasl.jaas.config" => {
@@ -438,7 +496,7 @@ mod tests {
 
     #[test]
     fn a_listener_at_which_nobody_could_log_in_is_a_mistake() {
-        assert!(config(&[]).unwrap_err().contains("GSSAPI is not offered"));
+        assert!(config(&[]).unwrap_err().contains("which is the default, has no keytab"));
         assert!(config(&[(MECHANISMS, "PLAIN")]).unwrap_err().contains(JAAS));
     }
 
@@ -478,5 +536,12 @@ mod tests {
         let key = "listener.name.sasl_plaintext.sasl.oauthbearer.jwks.endpoint.url";
         let dynamic = Overrides::from([(key.to_owned(), "file:/other".to_owned())]);
         assert_eq!(config.with_overrides(&dynamic, &dynamic).sasl, config.sasl);
+    }
+
+    #[test]
+    fn a_foreign_validator_of_tokens_stops_the_start() {
+        let validator = ("sasl.oauthbearer.jwt.validator.class", "com.example.Validator");
+        let error = config(&[(MECHANISMS, "SCRAM-SHA-256"), validator]).unwrap_err();
+        assert!(error.contains(validator.0), "{error}");
     }
 }

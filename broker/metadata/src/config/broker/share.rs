@@ -3,6 +3,7 @@
 use super::membership::{GroupOverrides, MembershipConfig};
 use super::{BrokerConfig, Read};
 use crate::config::Overrides;
+use crate::config::group_bounds::capped;
 use crate::config::keys::OffsetReset;
 use crate::config::typed_values::TypedValues as _;
 use crate::image::MetadataImage;
@@ -62,7 +63,10 @@ pub struct ShareDeliveryConfig {
 impl ShareDeliveryConfig {
     /// The effective configs of a group.
     pub fn of(image: &MetadataImage, broker: &BrokerConfig, group_id: &str) -> Self {
-        broker.share.delivery.with(&image.group_overrides(group_id))
+        // The bounds cannot change at run time.
+        let none = Overrides::new();
+        let overrides = capped(image.group_overrides(group_id), &broker.layers(&none, &none));
+        broker.share.delivery.with(&overrides)
     }
 
     fn read(read: &Read<'_>) -> Self {

@@ -1,6 +1,7 @@
 //! Tests of reading a broker's settings.
 
 mod effects;
+mod named_in_tests;
 mod older_files;
 
 use super::*;

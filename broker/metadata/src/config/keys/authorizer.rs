@@ -14,6 +14,8 @@ config_keys! {
         "What the audit log records; login and access are successful logins and allowed requests.";
     String "audit.log.file" = null, Any, ReadOnly, Works:
         "File to which changes, denials and logins are appended as JSON lines. Off if not set.";
+    List "sasl.oauthbearer.groups.claim.names" = "", Any, ReadOnly, Works:
+        "Claims of an OAuth token that hold its groups, such as groups or realm_access.roles.";
     String "super.users" = "", Any, ReadOnly, Works:
         "Principals whom the authorizer allows everything, such as User:admin;User:CN=ops.";
 }

@@ -37,13 +37,12 @@ pub(crate) const COORDINATOR_WAIT: Effect =
     Ignored("a starting broker waits for its coordinators until it is stopped");
 pub(crate) const FAILED_DIRECTORIES: Effect =
     Ignored("a broker with a failed log directory continues with its others");
-pub(crate) const GROUP_PROTOCOLS: Effect =
-    Ignored("all kinds of groups are offered; the cluster's features switch them off");
 pub(crate) const GROUP_SHARDS: Effect =
     Ignored("the group coordinator has no threads or buffers of its own, nor an append delay");
 pub(crate) const JAVA: Effect = Ignored("Ottla loads no Java classes");
 pub(crate) const JAVA_TLS: Effect = Ignored("TLS is provided by rustls, not by Java");
-pub(crate) const KERBEROS: Effect = Ignored("Ottla has no Kerberos (GSSAPI)");
+pub(crate) const KERBEROS: Effect =
+    Ignored("a broker needs only its keytab, and no ticket of its own");
 pub(crate) const KRAFT: Effect =
     Ignored("Ottla has no KRaft controllers; coordinator.connect names its coordinators");
 pub(crate) const LISTENERS_TOGETHER: Effect = Ignored("all listeners open at the same time");
@@ -68,7 +67,8 @@ pub(crate) const SOCKET_BUFFERS: Effect =
 pub(crate) const THREADS: Effect = Ignored("the broker sizes its thread pools itself");
 pub(crate) const THROTTLES: Effect =
     Ignored("throttled replication is paced byte by byte, without sample windows");
-pub(crate) const TIERED: Effect = Ignored("Ottla has no tiered storage");
+pub(crate) const TIERED: Effect =
+    Ignored("tiered storage is built in, and has the bucket.* configs");
 pub(crate) const TLS_VERSIONS: Effect =
     Ignored("the newest TLS version in ssl.enabled.protocols is tried first");
 pub(crate) const TWO_PHASE_COMMIT: Effect =
@@ -80,4 +80,3 @@ pub(crate) const POLICY: Effect = Refused(
     "Ottla loads no Java classes, so clients could do what the policy forbids; remove it to start \
      without",
 );
-pub(crate) const TIERED_TOPIC: Effect = Refused("Ottla has no tiered storage");

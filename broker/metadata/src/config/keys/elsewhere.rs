@@ -1,4 +1,4 @@
-//! Kafka's broker configs that have no meaning here: those for KRaft, tiered storage and the JVM.
+//! Kafka's broker configs that have no meaning here: those for KRaft, storage plug-ins and the JVM.
 //! They are accepted with a warning, and DescribeConfigs includes them, because tools read, change
 //! and write back complete sets of configs.
 
@@ -54,9 +54,9 @@ config_keys! {
         "Legacy Java metrics reporters; Ottla loads no Java classes.";
     Long "log.dir.failure.timeout.ms" = "30000", AtLeast(1), ReadOnly, FAILED_DIRECTORIES:
         "A broker stops if it cannot report a failed log directory within this time.";
-    Long "log.local.retention.bytes" = "-2", AtLeast(-2), ClusterWide, TIERED:
+    Long "log.local.retention.bytes" = "-2", AtLeast(-2), ClusterWide, Works:
         "Bytes of a tiered partition that are kept locally; -2 follows the retention size.";
-    Long "log.local.retention.ms" = "-2", AtLeast(-2), ClusterWide, TIERED:
+    Long "log.local.retention.ms" = "-2", AtLeast(-2), ClusterWide, Works:
         "Time for which tiered segments are kept locally; -2 follows the retention time.";
     Long "log.remote.copy.lag.bytes" = "-1", AtLeast(-1), ClusterWide, TIERED:
         "Bytes by which a segment must lie behind before it is copied to tiered storage.";
@@ -89,7 +89,7 @@ config_keys! {
         "Finished produce requests after which the waiting list is tidied in Kafka.";
     Int "remote.fetch.max.wait.ms" = "500", AtLeast(1), ClusterWide, TIERED:
         "Time a fetch waits for tiered storage.";
-    Long "remote.list.offsets.request.timeout.ms" = "30000", AtLeast(1), ClusterWide, TIERED:
+    Long "remote.list.offsets.request.timeout.ms" = "30000", AtLeast(1), ClusterWide, Works:
         "Time that a search for offsets waits for tiered storage.";
     Long "remote.log.index.file.cache.total.size.bytes" = "1073741824", AtLeast(1),
         ClusterWide, TIERED:
@@ -97,7 +97,7 @@ config_keys! {
     Int "remote.log.manager.copier.thread.pool.size" = "10", AtLeast(1), ClusterWide, TIERED:
         "Threads that copy segments to tiered storage.";
     Long "remote.log.manager.copy.max.bytes.per.second" = "9223372036854775807",
-        AtLeast(1), ClusterWide, TIERED:
+        AtLeast(1), ClusterWide, Works:
         "Most bytes per second copied to tiered storage.";
     Int "remote.log.manager.copy.quota.window.num" = "11", AtLeast(1), ReadOnly, TIERED:
         "Sample windows kept to measure copies to tiered storage.";
@@ -106,7 +106,7 @@ config_keys! {
     Int "remote.log.manager.expiration.thread.pool.size" = "10", AtLeast(1), ClusterWide, TIERED:
         "Threads that delete expired segments from tiered storage.";
     Long "remote.log.manager.fetch.max.bytes.per.second" = "9223372036854775807",
-        AtLeast(1), ClusterWide, TIERED:
+        AtLeast(1), ClusterWide, Works:
         "Most bytes per second fetched from tiered storage.";
     Int "remote.log.manager.fetch.quota.window.num" = "11", AtLeast(1), ReadOnly, TIERED:
         "Sample windows kept to measure fetches from tiered storage.";
@@ -114,7 +114,7 @@ config_keys! {
         "Length of a sample window for fetches from tiered storage.";
     Int "remote.log.manager.follower.thread.pool.size" = "2", AtLeast(1), ClusterWide, TIERED:
         "Threads that prepare followers of tiered partitions.";
-    Long "remote.log.manager.task.interval.ms" = "30000", AtLeast(1), ReadOnly, TIERED:
+    Long "remote.log.manager.task.interval.ms" = "30000", AtLeast(1), ReadOnly, Works:
         "Time between two runs of the tiered storage tasks.";
     Int "remote.log.manager.thread.pool.size" = "2", AtLeast(1), ReadOnly, TIERED:
         "Threads of the tiered storage tasks.";
@@ -141,7 +141,7 @@ config_keys! {
     String "remote.log.storage.manager.impl.prefix" = "rsm.config.", NonEmpty, ReadOnly, TIERED:
         "Prefix of the keys that are handed to the tiered storage plugin.";
     Boolean "remote.log.storage.system.enable" = "false", Any, ReadOnly, TIERED:
-        "Whether the broker offers tiered storage; Ottla has none.";
+        "Whether the broker offers tiered storage; in Ottla, bucket.url decides that.";
     String "sasl.mechanism.controller.protocol" = "GSSAPI", Any, ReadOnly, KRAFT:
         "SASL mechanism towards KRaft controllers.";
     Int "share.fetch.purgatory.purge.interval.requests" = "1000", Any, ReadOnly, PURGATORY:

@@ -48,8 +48,8 @@ config_keys! {
         ClusterWide, GROUP_SHARDS:
         "Largest write buffer that is kept for reuse by each group shard.";
     List "group.coordinator.rebalance.protocols" = "classic,consumer,streams",
-        ListOf(&["consumer", "classic", "share", "streams"]), ReadOnly, GROUP_PROTOCOLS:
-        "Group protocols that are offered.";
+        ListOf(&["consumer", "classic", "share", "streams"]), ReadOnly, Works:
+        "Whether consumer and streams groups are offered; classic and share groups always are.";
     Int "group.coordinator.threads" = "4", AtLeast(1), ReadOnly, GROUP_SHARDS:
         "Threads that run the groups' shards.";
     Int "group.initial.rebalance.delay.ms" = "3000", Any, ReadOnly, Works:
@@ -147,7 +147,7 @@ config_keys! {
     Int "offsets.load.buffer.size" = "5242880", AtLeast(1), ReadOnly, Works:
         "Bytes read at a time when groups and offsets are loaded.";
     Long "offsets.retention.check.interval.ms" = "600000", AtLeast(1), ReadOnly, Works:
-        "Time between two looks for expired offsets.";
+        "How often the broker checks for expired offsets.";
     Int "offsets.retention.minutes" = "10080", AtLeast(1), ReadOnly, Works:
         "Minutes for which the offsets of an empty group are kept.";
     Int "offsets.topic.compression.codec" = "0", Between(0, 4), ReadOnly, Works:
@@ -191,14 +191,14 @@ config_keys! {
         "Largest set of metrics that a client may send.";
     Int "transaction.abort.timed.out.transaction.cleanup.interval.ms" = "10000",
         AtLeast(1), ReadOnly, Works:
-        "Time between two looks for transactions that timed out.";
+        "How often the broker checks for transactions that timed out.";
     Int "transaction.max.timeout.ms" = "900000", AtLeast(1), ReadOnly, Works:
         "Longest timeout that a transaction may ask for.";
     Boolean "transaction.partition.verification.enable" = "true", Any, ClusterWide, Works:
         "Whether the first write of a transaction to a partition is verified.";
     Int "transaction.remove.expired.transaction.cleanup.interval.ms" = "3600000",
         AtLeast(1), ReadOnly, Works:
-        "Time between two looks for expired transactional ids.";
+        "How often the broker checks for expired transactional ids.";
     Int "transaction.state.log.load.buffer.size" = "5242880", AtLeast(1), ReadOnly, Works:
         "Bytes read at a time when transaction state is loaded.";
     Int "transaction.state.log.min.isr" = "2", AtLeast(1), ReadOnly, Works:

@@ -47,7 +47,7 @@ config_keys! {
     Long "log.initial.task.delay.ms" = "30000", AtLeast(0), ReadOnly, AT_ONCE:
         "Time after start before retention, flushing and checkpoints begin.";
     Int "producer.id.expiration.check.interval.ms" = "600000", AtLeast(1), ReadOnly, Works:
-        "Time between two looks for expired producer ids.";
+        "How often the broker checks for expired producer ids.";
     Long "remote.log.index.file.cache.ttl.ms" = "900000", AtLeast(-1), ReadOnly, TIERED:
         "Time for which unused indexes of tiered storage stay in the cache.";
     Long "remote.log.manager.task.retry.backoff.max.ms" = "30000", AtLeast(1), ReadOnly, TIERED:
@@ -66,7 +66,7 @@ config_keys! {
         ReadOnly, Works:
         "Time between two prunings of the share state topic.";
     Long "unclean.leader.election.interval.ms" = "300000", AtLeast(1), ReadOnly, AT_ONCE:
-        "Time between two looks for partitions that need an unclean election.";
+        "How often the broker checks for partitions that need an unclean election.";
     Boolean "unstable.api.versions.enable" = "false", Any, ReadOnly, RELEASED_ONLY:
         "Whether API versions are offered that are still being worked on.";
     Boolean "unstable.feature.versions.enable" = "false", Any, ReadOnly, RELEASED_ONLY:

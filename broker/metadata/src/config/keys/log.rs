@@ -27,7 +27,7 @@ config_keys! {
     Int "compression.zstd.level" = "3", Between(-131_072, 22), ClusterWide, Works:
         "Level used where the broker itself compresses with zstd.";
     List "cordoned.log.dirs" = "", Any, PerBroker, Works:
-        "Set to *, no new replicas are placed on the broker; single directories are passed over.";
+        "Log directories that get no new replicas, or * for all. Then the broker gets none.";
     Class "create.topic.policy.class.name" = null, Any, ReadOnly, POLICY:
         "Java class that may refuse new topics; Ottla loads no Java classes.";
     Int "default.replication.factor" = "1", Any, ReadOnly, Works:
@@ -73,7 +73,7 @@ config_keys! {
     Int "log.flush.offset.checkpoint.interval.ms" = "60000", AtLeast(0), ReadOnly, Works:
         "Time between writes of the recovery point, behind which a start need not read.";
     Long "log.flush.scheduler.interval.ms" = "9223372036854775807", Any, ReadOnly, Works:
-        "Time between two looks at which logs have to be flushed.";
+        "How often the broker checks which logs have to be flushed.";
     Int "log.flush.start.offset.checkpoint.interval.ms" = "60000", AtLeast(0),
         ReadOnly, CHECKPOINTS:
         "Time between writes of the logs' start offsets.";
@@ -94,7 +94,7 @@ config_keys! {
     Long "log.retention.bytes" = "-1", Any, ClusterWide, Works:
         "Largest size of a partition before its oldest segments are deleted; -1 means no limit.";
     Long "log.retention.check.interval.ms" = "300000", AtLeast(1), ReadOnly, Works:
-        "Time between two looks for segments that may be deleted.";
+        "How often the broker checks for segments that may be deleted.";
     Int "log.retention.hours" = "168", PositiveOrUnlimited, ReadOnly, Works:
         "Hours for which records are kept, if neither minutes nor ms are set.";
     Int "log.retention.minutes" = null, PositiveOrUnlimited, ReadOnly, Works:

@@ -73,6 +73,10 @@ config_keys! {
         "Password of that file.";
     List "insecure.listeners" = null, Any, ReadOnly, Works:
         "Listeners without a login that serve other machines too, by name, or HTTP or REGISTRY.";
+    List "mirror.kerberos.keytabs" = "", Any, ReadOnly, Works:
+        "Keytabs on this broker with which any mirror may log in to its source.";
+    List "sasl.kerberos.shared.users" = "", Any, ReadOnly, Works:
+        "Users of SCRAM or PLAIN to which Kerberos principals may map; * for all.";
     Password "sasl.scram.initial.users" = null, Any, ReadOnly, Works:
         "Users made at startup while none exist, each as SCRAM-SHA-512=[name=N,password=P].";
     String "ssl.crl" = null, Any, ReadOnly, Works:

@@ -30,7 +30,7 @@ pub(crate) const NAMES: [(&str, Retired); 32] = [
         "eligible.leader.replicas.enable",
         Ignored("the cluster's feature eligible.leader.replicas.version decides"),
     ),
-    ("group.coordinator.new.enable", Ignored(effect::GROUP_PROTOCOLS.reason())),
+    ("group.coordinator.new.enable", Ignored("there is only one group coordinator")),
     ("group.share.max.groups", Ignored("share groups count towards the limit of all groups")),
     ("host.name", PartOf("listeners")),
     ("inter.broker.protocol.version", Ignored("brokers negotiate versions themselves")),

@@ -29,16 +29,16 @@ config_keys! {
     Class "sasl.client.callback.handler.class" = null, Any, ReadOnly, BROKER_LOGIN:
         "Java class of SASL client callbacks; Ottla loads no Java classes.";
     List "sasl.enabled.mechanisms" = "GSSAPI", Any, PerBroker, Works:
-        "SASL mechanisms that are offered: SCRAM-SHA-512, SCRAM-SHA-256, PLAIN, OAUTHBEARER.";
+        "Offered SASL mechanisms: SCRAM-SHA-512, SCRAM-SHA-256, PLAIN, OAUTHBEARER, GSSAPI.";
     Password "sasl.jaas.config" = null, Any, PerBroker, Works:
         "Login settings of a SASL mechanism in JAAS format.";
     String "sasl.kerberos.kinit.cmd" = "/usr/bin/kinit", Any, PerBroker, KERBEROS:
         "Path of the kinit command.";
     Long "sasl.kerberos.min.time.before.relogin" = "60000", Any, PerBroker, KERBEROS:
         "Shortest time between two Kerberos logins.";
-    List "sasl.kerberos.principal.to.local.rules" = "DEFAULT", Any, PerBroker, KERBEROS:
+    List "sasl.kerberos.principal.to.local.rules" = "DEFAULT", Any, PerBroker, Works:
         "Rules that turn Kerberos principals into short names.";
-    String "sasl.kerberos.service.name" = null, Any, PerBroker, KERBEROS:
+    String "sasl.kerberos.service.name" = null, Any, PerBroker, Works:
         "The service's name in its Kerberos principal.";
     Double "sasl.kerberos.ticket.renew.jitter" = "0.05", Any, PerBroker, KERBEROS:
         "Random share of the time before a Kerberos ticket is renewed.";

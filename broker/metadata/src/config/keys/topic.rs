@@ -33,9 +33,9 @@ config_keys! {
         "Bytes of the log between two entries of its offset index.";
     List "leader.replication.throttled.replicas" = "", ThrottledReplicas, ClusterWide, Works:
         "Replicas whose leaders are throttled, partition:broker each; * means all.";
-    Long "local.retention.bytes" = "-2", AtLeast(-2), ClusterWide, TIERED:
+    Long "local.retention.bytes" = "-2", AtLeast(-2), ClusterWide, Works:
         "Bytes of a tiered partition that are kept locally; -2 follows retention.bytes.";
-    Long "local.retention.ms" = "-2", AtLeast(-2), ClusterWide, TIERED:
+    Long "local.retention.ms" = "-2", AtLeast(-2), ClusterWide, Works:
         "Time for which tiered segments are kept locally; -2 follows retention.ms.";
     Long "max.compaction.lag.ms" = "9223372036854775807", AtLeast(1), ClusterWide, Works:
         "A record is not left uncompacted for longer than this.";
@@ -63,12 +63,12 @@ config_keys! {
         "Bytes by which a segment must lie behind before it is copied to tiered storage.";
     Long "remote.copy.lag.ms" = "0", AtLeast(-1), ClusterWide, TIERED:
         "Age that a segment must have before it is copied to tiered storage.";
-    Boolean "remote.log.copy.disable" = "false", Any, ClusterWide, TIERED:
+    Boolean "remote.log.copy.disable" = "false", Any, ClusterWide, Works:
         "Whether copying to tiered storage stops; what was copied stays readable.";
-    Boolean "remote.log.delete.on.disable" = "false", Any, ClusterWide, TIERED:
+    Boolean "remote.log.delete.on.disable" = "false", Any, ClusterWide, Works:
         "Whether tiered data is deleted when tiered storage is switched off.";
-    Boolean "remote.storage.enable" = "false", Any, ClusterWide, TIERED_TOPIC:
-        "Whether segments are moved to tiered storage; Ottla has none.";
+    Boolean "remote.storage.enable" = "false", Any, ClusterWide, Works:
+        "Whether old segments leave the disks and are read from the bucket (bucket.url).";
     Long "retention.bytes" = "-1", Any, ClusterWide, Works:
         "Largest size of a partition before its oldest segments are deleted; -1 means no limit.";
     Long "retention.ms" = "604800000", AtLeast(-1), ClusterWide, Works:

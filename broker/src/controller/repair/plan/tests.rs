@@ -145,6 +145,7 @@ fn users_and_tokens_are_written_back_and_withdrawn_ones_stay_withdrawn() {
             issued_at_ms: 1,
             expires_at_ms: 2,
             max_at_ms: 3,
+            has_no_groups: false,
         };
         let configs = Overrides::from([("SCRAM-SHA-256".to_owned(), "salt=".to_owned())]);
         let (token, configs) = (Arc::new(token), Arc::new(configs));
@@ -186,5 +187,28 @@ fn acls_are_restored_and_revoked_ones_do_not_come_back() {
     }
     let revoked = Op::Delete { path: "/kafka-acl/Topic/revoked".to_owned(), version: Some(3) };
     assert!(plan.changes.iter().any(|change| change.ops == [revoked.clone()]));
+    assert_eq!(plan.changes.len(), 3);
+}
+
+#[test]
+fn roles_are_restored_and_removed_members_do_not_come_back() {
+    let with_roles = |roles: [(&str, &str); 3]| {
+        let mut image = MetadataImage::default();
+        for (name, user) in roles {
+            let users = [user.to_owned()].into();
+            let role = ottla_common::acl::Role { users, ..Default::default() };
+            Arc::make_mut(&mut image.acls).set_role(name.to_owned(), Some(Arc::new(role)));
+            image.role_node_versions.insert(name.to_owned(), 3);
+        }
+        image
+    };
+    let known = with_roles([("same", "a"), ("changed", "b"), ("new", "a")]);
+    let plan = Plan::of(&known, &with_roles([("same", "a"), ("changed", "a"), ("deleted", "a")]));
+    for name in ["changed", "new"] {
+        let data = written(&plan, &StoredRole::path(name)).unwrap();
+        assert_eq!(StoredRole::decode(&data).ok().as_ref(), known.acls.role(name));
+    }
+    let deleted = Op::Delete { path: StoredRole::path("deleted"), version: Some(3) };
+    assert!(plan.changes.iter().any(|change| change.ops.contains(&deleted)));
     assert_eq!(plan.changes.len(), 3);
 }

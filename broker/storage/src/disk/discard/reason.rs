@@ -15,6 +15,8 @@ pub enum Reason {
     Size { bytes_left: u64, retention_bytes: u64, high_watermark: i64 },
     /// The segment lies before the log's start, which DeleteRecords or the leader has moved.
     BeforeStart { log_start_offset: i64 },
+    /// The bucket has the segment: a committed manifest, which this broker has read, ends there.
+    Evicted { remote_end_offset: i64 },
     /// DeleteRecords, here or at the leader.
     DeleteRecords { high_watermark: i64 },
     /// A complete compacted segment takes the place of those that it was made of.
@@ -52,6 +54,7 @@ impl Reason {
                 bytes_left >= retention_bytes && offsets.end <= high_watermark
             }
             Self::BeforeStart { log_start_offset } => offsets.end <= log_start_offset,
+            Self::Evicted { remote_end_offset } => offsets.end <= remote_end_offset,
             Self::DeleteRecords { high_watermark } => offsets.end <= high_watermark,
             Self::Compaction { ref replacement } => replacement.is_file(),
             // The first batch may begin before the log's start, with records that are deleted.
@@ -85,6 +88,7 @@ impl Reason {
             Self::Age { .. }
             | Self::Size { .. }
             | Self::BeforeStart { .. }
+            | Self::Evicted { .. }
             | Self::DeleteRecords { .. }
             | Self::Compaction { .. }
             | Self::Truncation { .. }
@@ -106,6 +110,7 @@ impl Reason {
             Self::Age { .. }
             | Self::Size { .. }
             | Self::BeforeStart { .. }
+            | Self::Evicted { .. }
             | Self::DeleteRecords { .. }
             | Self::Compaction { .. }
             | Self::TopicDeleted { purge: true, .. }

@@ -34,7 +34,7 @@ pub(crate) fn snapshot_file(folder: &Path, offset: i64) -> PathBuf {
     segment_file(folder, offset, SNAPSHOT_SUFFIX)
 }
 
-fn encode(producers: &Producers) -> Vec<u8> {
+pub(crate) fn encode(producers: &Producers) -> Vec<u8> {
     let entries = producers.entries();
     let mut bytes = Vec::with_capacity(4 + entries.len() * (ENTRY_BYTES + ADDED_BYTES));
     bytes.put_i32(i32::try_from(entries.len()).unwrap_or(i32::MAX));
@@ -61,7 +61,7 @@ fn encode(producers: &Producers) -> Vec<u8> {
     file
 }
 
-fn decode(mut bytes: &[u8]) -> Result<Producers, String> {
+pub(crate) fn decode(mut bytes: &[u8]) -> Result<Producers, String> {
     if bytes.len() < CRC_COVERS_FROM + 4 {
         return Err(format!("it has {} bytes", bytes.len()));
     }

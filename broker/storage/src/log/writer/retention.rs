@@ -13,7 +13,7 @@ use crate::segment::Segment;
 
 /// What the oldest segments are judged by.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct RetentionLimits {
+pub struct RetentionLimits {
     /// `None`: segments are not deleted by age.
     pub max_age_ms: Option<i64>,
     /// `None`: segments are not deleted by size.
@@ -29,7 +29,16 @@ impl LogWriter {
         config: &LogConfig,
         now_ms: i64,
     ) -> Result<usize, StorageError> {
-        let mut reasons = self.deletable(limits, now_ms);
+        self.delete_oldest(self.deletable(limits, now_ms), config, now_ms)
+    }
+
+    /// Deletes a segment for each reason.
+    pub(super) fn delete_oldest(
+        &mut self,
+        mut reasons: Vec<Reason>,
+        config: &LogConfig,
+        now_ms: i64,
+    ) -> Result<usize, StorageError> {
         // If the active segment goes too, appends need a new one.
         if reasons.len() == self.segments.list().load().len()
             && let Err(error) = self.roll(config, self.offsets.get().end, now_ms)
@@ -56,7 +65,7 @@ impl LogWriter {
     }
 
     /// Why each of the oldest segments may go.
-    fn deletable(&self, limits: RetentionLimits, now_ms: i64) -> Vec<Reason> {
+    pub(super) fn deletable(&self, limits: RetentionLimits, now_ms: i64) -> Vec<Reason> {
         let offsets = self.offsets.get();
         let high_watermark = offsets.high_watermark;
         let segments = self.segments.list().load();

@@ -87,6 +87,12 @@ impl Fetcher {
 
     fn fetched_partition(&mut self, requested: RequestedPartition, mut data: PartitionData) {
         let code = ErrorCode::from_code(data.error_code);
+        if matches!(code, ErrorCode::KafkaStorageError | ErrorCode::CorruptMessage) {
+            self.buffered.unreadable.lock().insert(requested.partition.clone(), requested.position);
+        } else if code == ErrorCode::None && data.last_stable_offset <= requested.position {
+            // Before the end, an empty response may only mean that a download is tried again.
+            self.buffered.unreadable.lock().remove(&requested.partition);
+        }
         match code {
             ErrorCode::None => {}
             ErrorCode::OffsetOutOfRange => return self.out_of_range(&requested),

@@ -77,6 +77,7 @@ pub(super) fn refused(evidence: &Evidence) -> Option<Finding> {
     let found = evidence.incidents.iter().filter(|it| {
         let is_refusal = match it.kind {
             IncidentKind::Denied | IncidentKind::LoginFailed | IncidentKind::Disconnected => true,
+            IncidentKind::Unreadable => true,
             IncidentKind::WriteRefused => !explained.contains(&it.what.as_str()),
             _ => false,
         };
@@ -137,6 +138,11 @@ fn refusal(incident: &IncidentReport) -> String {
             )
         }
         IncidentKind::WriteRefused => format!("{client} cannot write to {resource}: {what}"),
+        IncidentKind::Unreadable => {
+            format!(
+                "{client} cannot read {resource}: partition {what} is damaged at offset {message}"
+            )
+        }
         _ => format!("{client} is disconnected: {what}"),
     }
 }
@@ -154,6 +160,11 @@ fn remedy(incident: &IncidentReport) -> (&'static str, Option<String>) {
             let next_step = "If it should have that right, grant it with \"ottla acls add\".";
             (next_step, explain.or_else(|| command("acls list", &[])))
         }
+        IncidentKind::LoginFailed if is_of_kerberos(what) => (
+            "Check the client's mechanism, principal and ticket, the broker's keytab and its rules \
+             for principals, and the clocks of both.",
+            None,
+        ),
         IncidentKind::LoginFailed => (
             "Check the client's user, password and mechanism, and the certificates on both sides.",
             command("users list", &[]),
@@ -165,8 +176,20 @@ fn remedy(incident: &IncidentReport) -> (&'static str, Option<String>) {
             },
             topic.as_ref().and_then(|topic| command("configs describe topic {} --all", &[topic])),
         ),
+        IncidentKind::Unreadable => (
+            "The leader's log names the file. Let another replica in sync lead, if there is one, \
+             and check the disk.",
+            topic.as_ref().and_then(|topic| command("topics describe {}", &[topic])),
+        ),
         _ => ("Check the client's port, security.protocol and request sizes.", None),
     }
+}
+
+/// Whether a broker's reason for a failed login is one of GSSAPI. Incidents name no mechanism.
+fn is_of_kerberos(reason: &str) -> bool {
+    // What follows a colon or a quotation mark may be the client's own text.
+    let cause = reason.split([':', '"']).next().unwrap_or_default();
+    cause.contains("Kerberos") || cause.contains("GSSAPI message") || cause == "the principal "
 }
 
 /// A running broker that this client cannot reach at the address that it advertises.
@@ -294,4 +317,27 @@ pub(super) fn doubt(evidence: &Evidence, name: &str) -> Option<(String, &'static
     let next_step = "Ask by its IP address, since a client that fails early has no name yet. Then \
                      check its bootstrap.servers, DNS and firewalls.";
     Some((reason, next_step))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn mentions_password(reason: &str) -> bool {
+        let (kind, what) = (IncidentKind::LoginFailed, reason.to_owned());
+        remedy(&IncidentReport { kind, what, ..IncidentReport::default() }).0.contains("password")
+    }
+
+    #[test]
+    fn the_advice_after_a_kerberos_failure_names_no_password() {
+        for reason in [
+            "the Kerberos ticket has expired: Ticket expired",
+            "the clocks of client, server and KDC differ too much for Kerberos: Clock skew",
+            "the client's last GSSAPI message is not acceptable: it asks for a security layer",
+            "the principal \"admin@R\" maps to \"admin\", a user of SCRAM or PLAIN",
+        ] {
+            assert!(!mentions_password(reason), "{reason}");
+        }
+        assert!(mentions_password("user \"Kerberos\": wrong password"));
+    }
 }

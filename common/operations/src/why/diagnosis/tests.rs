@@ -122,6 +122,14 @@ fn the_cluster_is_blamed_before_the_application() {
 }
 
 #[test]
+fn a_damaged_segment_is_blamed_before_the_application() {
+    let mut evidence = stuck();
+    let (kind, client) = (IncidentKind::Unreadable, app());
+    evidence.incidents = vec![IncidentReport { kind, client, ..Default::default() }];
+    assert_eq!(causes(&evidence), [Cause::Refused]);
+}
+
+#[test]
 fn another_group_with_the_same_client_id_does_not_hide_a_hung_member() {
     let mut evidence = stuck();
     let other = FlowReport { offset: 60_000, last_ago_ms: 0, ..reader(&mut evidence).clone() };

@@ -131,6 +131,9 @@ pub struct BenchProduceArguments {
     /// The number of connections to each leader.
     #[arg(long, default_value_t = 1)]
     connections: usize,
+    /// Also show the slowest acknowledgement of each second.
+    #[arg(long, conflicts_with = "transactions")]
+    timeline: bool,
     #[command(flatten)]
     commit: CommitArguments,
 }

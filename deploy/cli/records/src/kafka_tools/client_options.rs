@@ -1,6 +1,7 @@
 //! The flags that nearly all tools have.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::Args;
 use ottla_client::cluster::{Cluster, ClusterOptions};
@@ -59,6 +60,8 @@ impl CommonArguments {
         let servers = context::checked_addresses(&servers, 9092, place)?;
         let options = properties.cluster_options(defaults)?;
         properties.warn_of_unused(used);
-        context::connect(&servers, options).await
+        // Scripts start Kafka's tools together with the broker, and rely on their retries.
+        let timeout = Duration::from_millis(options.api_timeout_ms);
+        context::connect_within(&servers, options, timeout).await
     }
 }

@@ -48,6 +48,9 @@ pub(super) fn of_state(cell: &str) -> Option<Color> {
         | "Assigning"
         | "Reconciling" => Color::Yellow,
         "down" | "offline" | "unknown" | "Dead" | "stopped" | "unreachable" => Color::Red,
+        "RUNNING" => Color::Green,
+        "PAUSED" | "RESTARTING" | "UNASSIGNED" | "UNKNOWN" => Color::Yellow,
+        "FAILED" => Color::Red,
         "-" => Color::Dim,
         _ => return None,
     })

@@ -17,6 +17,7 @@ const PATHS_PER_ROUND: usize = 200;
 pub(super) async fn read(
     address: &str,
     login: &CoordinatorLogin,
+    uses_kerberos: bool,
     tops: &[&str],
 ) -> anyhow::Result<Znodes> {
     let address = address.trim();
@@ -25,6 +26,9 @@ pub(super) async fn read(
     let mut client = ZooKeeperClient::connect(&addresses(servers, 2181), login).await?;
     if client.is_read_only {
         bail!("it has lost its majority, and may lack the newest changes");
+    }
+    if uses_kerberos {
+        client.log_in_with_kerberos().await?;
     }
     client.ask(&[Request::Sync(PathRequest { path: "/".to_owned() })]).await?;
     let mut waiting: Vec<String> = tops.iter().map(|top| (*top).to_owned()).collect();
@@ -44,7 +48,10 @@ pub(super) async fn read(
                 }
                 (Some(Err(error_code::NO_NODE)), _) | (_, Some(Err(error_code::NO_NODE))) => {}
                 (Some(Err(error_code::NO_AUTH)), _) => {
-                    bail!("{root}{path} may not be read; give credentials with --zookeeper-auth")
+                    bail!(
+                        "{root}{path} may not be read; give credentials with --zookeeper-auth, or \
+                         run kinit with a broker's keytab and add --zookeeper-kerberos"
+                    )
                 }
                 (Some(Err(code)), _) | (_, Some(Err(code))) => bail!("{root}{path}: error {code}"),
                 _ => bail!("{root}{path}: an answer of the wrong kind"),

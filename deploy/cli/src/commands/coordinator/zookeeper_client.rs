@@ -6,11 +6,13 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use bytes::{Buf, Bytes, BytesMut};
 use ottla_common::coordination::login::CoordinatorLogin;
+use ottla_common::kerberos::{KerberosClient, TicketSource};
+use ottla_common::net::host_of;
 use ottla_common::tls::Stream;
 use ottla_coordinator::frontends::zookeeper::jute::{Jute, Reader, put_message};
 use ottla_coordinator::frontends::zookeeper::messages::{
     AuthPacket, ConnectRequest, ConnectResponse, ReplyHeader, Request, RequestHeader, Response,
-    error_code, xid,
+    SaslToken, error_code, xid,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -28,6 +30,7 @@ const ANSWER_SIZE_MAX: usize = 64 * 1024 * 1024;
 /// A session with a ZooKeeper.
 #[derive(Debug)]
 pub(crate) struct ZooKeeperClient {
+    address: String,
     stream: Stream,
     read: BytesMut,
     next_xid: i32,
@@ -64,7 +67,8 @@ impl ZooKeeperClient {
     async fn open(address: &str, login: &CoordinatorLogin) -> anyhow::Result<Self> {
         let stream = login.dial(address).await?;
         let (read, next_xid, is_read_only, zxid) = (BytesMut::new(), 0, false, 0);
-        let mut client = Self { stream, read, next_xid, is_read_only, zxid };
+        let mut client =
+            Self { address: address.to_owned(), stream, read, next_xid, is_read_only, zxid };
         let request = ConnectRequest {
             time_out: SESSION_TIMEOUT_MS,
             passwd: Some(vec![0; 16]),
@@ -115,6 +119,24 @@ impl ZooKeeperClient {
         let header: ReplyHeader = Reader::new(&answer).read()?;
         if header.err != error_code::OK {
             bail!("ZooKeeper refused the credentials: error {}", header.err);
+        }
+        Ok(())
+    }
+
+    /// Logs in with the Kerberos ticket of `kinit`.
+    pub(crate) async fn log_in_with_kerberos(&mut self) -> anyhow::Result<()> {
+        let (service, source) = ("zookeeper".to_owned(), TicketSource::Cache(None));
+        let client = KerberosClient { service, principal: None, source };
+        let begun = client.begin(host_of(&self.address)).await;
+        let (mut handshake, first) = begun.map_err(|error| anyhow::Error::msg(error.reason))?;
+        let mut next = Some(first);
+        while let Some(token) = next {
+            let answers = self.ask(&[Request::Sasl(SaslToken { token: Some(token) })]).await?;
+            let Some(Ok(Response::Sasl(challenge))) = answers.into_iter().next() else {
+                bail!("ZooKeeper refused the Kerberos ticket; its log names the reason");
+            };
+            let challenge = challenge.token.unwrap_or_default();
+            next = handshake.answer(&challenge).map_err(anyhow::Error::msg)?;
         }
         Ok(())
     }

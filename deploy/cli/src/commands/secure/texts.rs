@@ -79,6 +79,8 @@ impl ClusterSecrets {
              auth.required=digest\n\
              auth.digests={}\n\
              super.digest={}\n\n\
+             # Kafka's clients may start here. A broker checks their logins and certificates.\n\
+             kafka.tls.client.auth=broker\n\n\
              # Members prove who they are with their certificates and with this key.\n\
              peer.tls=true\n\
              peer.key={}\n\n\

@@ -8,6 +8,7 @@ use ottla_client::admin::{Admin, ConfigResource, ConfigSource};
 use ottla_client::cluster::{EARLIEST_TIMESTAMP, Isolation, LATEST_TIMESTAMP};
 use ottla_common::quantities::size_text;
 use ottla_common::types::{BrokerId, TopicPartition};
+use ottla_operations::bucket::BucketStatus;
 use ottla_operations::lag::Offsets;
 use ottla_operations::topics::{Partition, Topic, describe, leader};
 use ottla_operations::{configs, mirror, record_offsets};
@@ -42,6 +43,7 @@ pub(crate) async fn run(
         true => mirror::links(admin, LEADER_TIMEOUT).await.unwrap_or_default(),
         false => Vec::new(),
     };
+    let mut bucket: Option<BucketStatus> = None;
     for (number, topic) in topics.iter().enumerate() {
         let name = topic.name.as_deref().unwrap_or_default();
         let configs = configs::describe(admin, ConfigResource::topic(name)).await?;
@@ -49,6 +51,11 @@ pub(crate) async fn run(
         let set: Vec<(&str, &str)> =
             set.map(|entry| (entry.name.as_str(), configs::value_text(entry))).collect();
         let mirrored = mirror::find_topic(&links, name);
+        let is_tiered = with_logs && set.contains(&("remote.storage.enable", "true"));
+        if is_tiered && bucket.is_none() {
+            bucket = Some(BucketStatus::read(admin.cluster(), LEADER_TIMEOUT).await);
+        }
+        let remote = bucket.as_ref().and_then(|it| it.remote_bytes(name, topic.partitions.len()));
         if output.json {
             let configs: serde_json::Map<String, Value> =
                 set.iter().map(|(key, value)| ((*key).to_owned(), (*value).into())).collect();
@@ -73,6 +80,9 @@ pub(crate) async fn run(
                     "stopped": topic.stopped,
                 });
             }
+            if is_tiered {
+                object["bucket_bytes"] = json!(remote);
+            }
             output.value(&object)?;
             continue;
         }
@@ -83,6 +93,10 @@ pub(crate) async fn run(
             for sentence in mirror::stop_sentences(topic) {
                 output.line(paint(Color::Red, sentence))?;
             }
+        }
+        if is_tiered {
+            let size = remote.map_or("unknown".to_owned(), |bytes| size_text(bytes as f64));
+            output.line(format_args!("In the bucket: {size}. SIZE is what is on the disks."))?;
         }
         for (key, value) in set {
             output.line(format_args!("{key} = {value}"))?;

@@ -46,7 +46,10 @@ pub(crate) async fn run(
         };
         rows.push([partition.topic.to_string().into(), partition.partition.into(), outcome.into()]);
     }
-    output.rows(["topic", "partition", "leader"], rows)?;
+    if rows.is_empty() && !output.json {
+        return output.line("No partition needs an election.");
+    }
+    output.rows(["topic", "partition", if output.json { "leader" } else { "election" }], rows)?;
     anyhow::ensure!(failed == 0, "could not elect a leader for {failed} of the partitions");
     Ok(())
 }

@@ -1,16 +1,20 @@
-// sarama produces, commits a transaction, consumes in a group and administers, each with a new client. It belongs to
-// tests/compat/bootstrap, and is here because this module pins sarama.
+// sarama or franz-go produces, consumes in a group and administers, each with a new client. This belongs to
+// tests/compat/bootstrap, and is here because this module pins both.
 //
-// usage: bootstrap HOST:PORT
+// usage: bootstrap sarama|franz-go HOST:PORT,…
 package main
 
 import (
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"fmt"
 	"os"
 	"slices"
+	"strings"
 
 	"github.com/IBM/sarama"
+	xdg "github.com/xdg-go/scram"
 )
 
 func check(err error) {
@@ -24,6 +28,24 @@ func must[T any](value T, err error) T {
 	return value
 }
 
+// Nil if the cluster is open.
+func tlsConfig() *tls.Config {
+	if os.Getenv("CA_FILE") == "" {
+		return nil
+	}
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM(must(os.ReadFile(os.Getenv("CA_FILE"))))
+	return &tls.Config{RootCAs: roots}
+}
+
+// sarama leaves SCRAM's messages to the application.
+type conversation struct{ *xdg.ClientConversation }
+
+func (c *conversation) Begin(user, password, authorizationID string) error {
+	c.ClientConversation = must(xdg.SHA512.NewClient(user, password, authorizationID)).NewConversation()
+	return nil
+}
+
 func config() *sarama.Config {
 	config := sarama.NewConfig()
 	config.Version = sarama.V3_6_0_0
@@ -32,6 +54,13 @@ func config() *sarama.Config {
 	config.Producer.Transaction.Retry.Max = 600
 	config.Consumer.Offsets.Initial = sarama.OffsetOldest
 	config.Consumer.IsolationLevel = sarama.ReadCommitted
+	if secure := tlsConfig(); secure != nil {
+		config.Net.TLS.Enable, config.Net.TLS.Config = true, secure
+		sasl := &config.Net.SASL
+		sasl.Enable, sasl.Mechanism = true, sarama.SASLTypeSCRAMSHA512
+		sasl.User, sasl.Password = "admin", os.Getenv("ADMIN_PASSWORD")
+		sasl.SCRAMClientGeneratorFunc = func() sarama.SCRAMClient { return &conversation{} }
+	}
 	return config
 }
 
@@ -51,7 +80,11 @@ func (r *reader) ConsumeClaim(session sarama.ConsumerGroupSession, claim sarama.
 }
 
 func main() {
-	addresses, topic := os.Args[1:], fmt.Sprint("first-", os.Getpid())
+	clients := map[string]func([]string, string){"sarama": withSarama, "franz-go": withFranz}
+	clients[os.Args[1]](strings.Split(os.Args[2], ","), fmt.Sprint("first-", os.Getpid()))
+}
+
+func withSarama(addresses []string, topic string) {
 	send := func(producer sarama.SyncProducer, value string) {
 		_, _, err := producer.SendMessage(&sarama.ProducerMessage{Topic: topic, Value: sarama.StringEncoder(value)})
 		check(err)

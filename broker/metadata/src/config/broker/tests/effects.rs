@@ -9,7 +9,7 @@ use crate::config::keys::{ConfigKey, ConfigType, Effect, Valid};
 
 /// Keys that are read by name, outside [`BrokerConfig`] and [`TopicConfig`], with the file that
 /// reads them.
-const READ_BY_NAME: [(&str, &str); 13] = [
+const READ_BY_NAME: [(&str, &str); 12] = [
     ("confluent.key.schema.validation", "config/schema_validation.rs"),
     ("confluent.key.subject.name.strategy", "config/schema_validation.rs"),
     ("confluent.value.schema.validation", "config/schema_validation.rs"),
@@ -17,7 +17,6 @@ const READ_BY_NAME: [(&str, &str); 13] = [
     ("consumer.assignment.interval.ms", "../../groups/src/consumer.rs"),
     ("consumer.heartbeat.interval.ms", "../../groups/src/consumer.rs"),
     ("consumer.session.timeout.ms", "../../groups/src/consumer.rs"),
-    ("cordoned.log.dirs", "image.rs"),
     ("follower.replication.throttled.replicas", "../../src/replication/throttle.rs"),
     ("leader.replication.throttled.replicas", "../../src/replication/throttle.rs"),
     ("process.roles", "config/broker/check.rs"),

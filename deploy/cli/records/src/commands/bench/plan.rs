@@ -60,6 +60,7 @@ impl ProducePlan {
                 seed: 0,
             },
             connections: 1,
+            timeline: false,
             commit: CommitArguments {
                 transactions: self.commit_interval.map(CommitInterval::Time),
                 transactional_id: options.transactional_id,

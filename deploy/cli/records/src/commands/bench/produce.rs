@@ -22,7 +22,7 @@ use tokio::task::JoinSet;
 
 use super::leader_connections::{self, Budget, LeaderConnection};
 use super::load::{Load, LoadOptions, ProducerIdentity};
-use super::report::{Counters, ProgressDisplay, Summary};
+use super::report::{Counters, ProgressDisplay, Summary, Timeline};
 use super::{BenchProduceArguments, ExtentArguments, SendArguments, positive, transactions};
 
 /// The time that a leader may wait for its followers.
@@ -38,6 +38,9 @@ pub(crate) async fn run(
     if let Some(interval) = commit.transactions {
         return transactions::run(cluster, arguments, interval, counters).await;
     }
+    if arguments.timeline && send.acks == 0 {
+        bail!("--timeline needs acknowledgements: use --acks 1 or --acks all");
+    }
     let topic = topics::ensure(cluster, &wanted.new_topic()?).await?;
     let leaders =
         leader_connections::open(cluster, &topic, positive("--connections", *connections)?, true)
@@ -49,6 +52,7 @@ pub(crate) async fn run(
     let pause = (send.rate > 0).then(|| {
         Duration::from_secs_f64((load.batch_records() * leaders.len()) as f64 / send.rate as f64)
     });
+    let timeline = arguments.timeline.then(|| Arc::new(Timeline::new(Instant::now())));
     let mut senders = Vec::new();
     for leader in leaders {
         let identity = if send.idempotent { Some(identify(cluster, &leader).await?) } else { None };
@@ -61,13 +65,15 @@ pub(crate) async fn run(
             acks: send.acks,
             in_flight_max: send.in_flight,
             counters: Arc::clone(&counters),
+            timeline: timeline.clone(),
             pause,
             turn: 0,
         });
     }
     let settings = settings(arguments, &load, senders.len());
     let (elapsed, latency) = send_all(senders, &extent, &counters).await?;
-    let summary = Summary::new("produce", elapsed, &counters, settings);
+    let mut summary = Summary::new("produce", elapsed, &counters, settings);
+    summary.timeline_ms = timeline.map(|timeline| timeline.slowest_ms()).unwrap_or_default();
     let answered = send.acks != 0;
     Ok(if answered {
         summary.with_latency("acknowledged_after", latency.percentiles())
@@ -162,6 +168,7 @@ struct Sender {
     acks: i16,
     in_flight_max: usize,
     counters: Arc<Counters>,
+    timeline: Option<Arc<Timeline>>,
     /// The time between two requests, if there is a rate.
     pause: Option<Duration>,
     /// The number of requests sent. Chooses the partition and the batch, round robin.
@@ -245,6 +252,9 @@ impl Sender {
         let elapsed = sent.due.elapsed();
         self.counters.add_latency(sent.records as u64, elapsed);
         latency.add(elapsed, sent.records as u64);
+        if let Some(timeline) = &self.timeline {
+            timeline.add(sent.due, elapsed);
+        }
         Ok(())
     }
 }

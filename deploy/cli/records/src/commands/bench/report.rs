@@ -63,6 +63,33 @@ impl Counters {
     }
 }
 
+/// The slowest acknowledgement of each second.
+#[derive(Debug)]
+pub(crate) struct Timeline {
+    began: Instant,
+    slowest_ms: Mutex<Vec<Option<f64>>>,
+}
+
+impl Timeline {
+    pub(crate) fn new(began: Instant) -> Self {
+        Self { began, slowest_ms: Mutex::default() }
+    }
+
+    pub(crate) fn add(&self, due: Instant, latency: Duration) {
+        let second = due.saturating_duration_since(self.began).as_secs() as usize;
+        let mut seconds = self.slowest_ms.lock();
+        if seconds.len() <= second {
+            seconds.resize(second + 1, None);
+        }
+        let slowest_ms = seconds[second].get_or_insert(0.0);
+        *slowest_ms = slowest_ms.max(latency.as_secs_f64() * 1000.0);
+    }
+
+    pub(crate) fn slowest_ms(&self) -> Vec<Option<f64>> {
+        self.slowest_ms.lock().clone()
+    }
+}
+
 /// Shows the current rate on standard error, if that is a terminal, until it is dropped.
 pub(crate) struct ProgressDisplay {
     task: tokio::task::JoinHandle<()>,
@@ -126,6 +153,9 @@ pub(crate) struct Summary {
     /// The measured latencies, by name.
     #[serde(flatten)]
     pub latencies: Map<String, Value>,
+    /// The slowest acknowledgement of the requests that were due in each second, if asked for.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub timeline_ms: Vec<Option<f64>>,
     pub settings: Map<String, Value>,
 }
 
@@ -147,6 +177,7 @@ impl Summary {
             records_per_second: records as f64 / seconds,
             megabytes_per_second: bytes as f64 / seconds / 1e6,
             latencies: Map::new(),
+            timeline_ms: Vec::new(),
             settings: settings.as_object().cloned().unwrap_or_default(),
         }
     }
@@ -172,6 +203,12 @@ impl Summary {
             let latency = Percentiles::deserialize(latency)?;
             output.line(format_args!("{:<20} {latency}", name.replace('_', " ")))?;
         }
+        for (second, slowest_ms) in self.timeline_ms.iter().enumerate() {
+            match slowest_ms {
+                Some(ms) => output.line(format_args!("second {second:<13} max {ms:.2} ms"))?,
+                None => output.line(format_args!("second {second:<13} no request"))?,
+            }
+        }
         Ok(())
     }
 }
@@ -179,6 +216,16 @@ impl Summary {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_timeline_has_the_slowest_request_of_each_second_and_no_zero_for_none() {
+        let began = Instant::now();
+        let timeline = Timeline::new(began);
+        for (due_ms, latency_ms) in [(0, 500), (900, 4000), (2100, 250), (2200, 125)] {
+            timeline.add(began + Duration::from_millis(due_ms), Duration::from_millis(latency_ms));
+        }
+        assert_eq!(timeline.slowest_ms(), [Some(4000.0), None, Some(250.0)]);
+    }
 
     #[test]
     fn a_window_has_what_came_since_the_last_one() {

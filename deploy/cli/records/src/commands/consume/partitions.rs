@@ -44,6 +44,8 @@ pub(super) struct Partitions<'a> {
     /// Since when some partition cannot be read.
     failing_since: Option<Instant>,
     notices: Notices,
+    /// About records that a broker cannot read.
+    storage_notices: Notices,
     last_record: Instant,
     /// Whether a record or a notice has been printed.
     has_spoken: bool,
@@ -66,6 +68,7 @@ impl<'a> Partitions<'a> {
             next_attempt: Instant::now(),
             failing_since: None,
             notices: Notices::default(),
+            storage_notices: Notices::default(),
             last_record: Instant::now(),
             has_spoken: false,
         }
@@ -134,9 +137,18 @@ impl<'a> Partitions<'a> {
             fetched => fetched?,
         };
         fetched.retain(|it| self.end(&it.partition).is_none_or(|end| it.start_offset < end));
+        let unreadable = self.consumer.unreadable().map(|(name, offset)| {
+            let advice = format!("see \"ottla why topic {}\"", name.topic);
+            format!("{name} at offset {offset}, which its broker cannot read ({advice})")
+        });
+        self.has_spoken |= unreadable.is_some();
+        self.storage_notices.update(unreadable.clone());
         if !fetched.is_empty() {
             (self.last_record, self.has_spoken) = (Instant::now(), true);
         } else if self.last_record.elapsed() >= idle_timeout {
+            if let Some(unreadable) = unreadable {
+                bail!("gave up waiting for {unreadable}");
+            }
             return Ok(None);
         } else if !self.has_spoken && !self.is_empty() && self.last_record.elapsed() >= SILENCE_MAX
         {

@@ -7,6 +7,7 @@ use std::io::{self, BufWriter, ErrorKind, Write};
 use std::pin::pin;
 use std::time::Duration;
 
+use anyhow::bail;
 use ottla_client::cluster::Cluster;
 use ottla_client::share_consumer::{Acknowledgement, Acquired, ShareConsumer};
 use ottla_common::kafka_client::ClientError;
@@ -15,7 +16,7 @@ use tokio::time::{Instant, timeout};
 
 use super::{Finished, Shown, pipe};
 use crate::output::printable;
-use crate::waiting::announce;
+use crate::waiting::{Notices, announce};
 
 /// The default of Kafka's `max.poll.records`.
 const POLL_RECORDS_MAX: i32 = 500;
@@ -97,6 +98,7 @@ async fn read_all(
     let (began, mut finished) = (Instant::now(), Finished::default());
     let mut idle_since = began;
     let (mut was_assigned, mut may_announce) = (false, true);
+    let mut notices = Notices::default();
     let records_max = reading.records_max.unwrap_or(u64::MAX);
     let mut portion = if reading.follows_pipe { 1 } else { reading.poll_records_max };
     while finished.records < records_max {
@@ -118,10 +120,17 @@ async fn read_all(
             }
             polled = consumer.poll(wanted) => polled?,
         };
+        let unreadable = consumer.unreadable().map(|error| {
+            format!("records that a broker cannot read ({error}; see \"ottla why topic NAME\")")
+        });
+        notices.update(unreadable.clone());
         let Some(acquired) = polled else {
             let grace = if consumer.is_drained() { Duration::ZERO } else { IDLE_GRACE };
             let idle = idle_since.elapsed().checked_sub(grace);
             if idle.zip(reading.idle_timeout).is_some_and(|(idle, limit)| idle >= limit) {
+                if let Some(unreadable) = unreadable {
+                    bail!("gave up waiting for {unreadable}");
+                }
                 finished.timed_out = true;
                 break;
             }

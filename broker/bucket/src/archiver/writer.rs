@@ -1,0 +1,86 @@
+//! Names and writes the objects of one partition.
+
+use std::sync::Arc;
+
+use crate::bucket::Bucket;
+use crate::error::BucketError;
+use crate::format;
+use crate::format::manifest::{Manifest, Page};
+use crate::format::piece::PieceBuilder;
+use crate::names::{PartitionKey, Rank, last_part};
+
+/// The name of the manifest with the highest rank.
+pub async fn newest_manifest(
+    bucket: &Bucket,
+    key: PartitionKey,
+) -> Result<Option<String>, BucketError> {
+    let listed = bucket.list(&key.manifests()).await?;
+    let newest = listed.iter().rfind(|object| Rank::of(&object.key).is_some());
+    Ok(newest.map(|object| last_part(&object.key).to_owned()))
+}
+
+pub struct ManifestWriter {
+    bucket: Arc<Bucket>,
+    key: PartitionKey,
+    /// Of the last manifest that was begun.
+    rank: Rank,
+    random: fastrand::Rng,
+}
+
+impl ManifestWriter {
+    pub fn new(bucket: Arc<Bucket>, key: PartitionKey, seed: u64) -> Self {
+        Self { bucket, key, rank: Rank::default(), random: fastrand::Rng::with_seed(seed) }
+    }
+
+    pub(crate) fn key(&self) -> PartitionKey {
+        self.key
+    }
+
+    pub(crate) fn rank(&self) -> Rank {
+        self.rank
+    }
+
+    pub(crate) fn nonce(&mut self) -> u64 {
+        self.random.u64(..)
+    }
+
+    pub fn stay_above(&mut self, generation: i32, found: Option<Rank>) {
+        let first = Rank { generation, sequence: 0 };
+        self.rank = self.rank.max(first).max(found.unwrap_or_default());
+    }
+
+    pub(crate) fn piece_key(&mut self, base_offset: i64) -> String {
+        self.key.object(self.rank.generation, base_offset, self.random.u64(..), "log")
+    }
+
+    /// Uploads a piece that continues the manifest.
+    pub async fn append(
+        &mut self,
+        manifest: &mut Manifest,
+        piece: PieceBuilder,
+        now_ms: i64,
+    ) -> Result<(), BucketError> {
+        if piece.end_offset() > manifest.end_offset {
+            let (object, (summary, content)) =
+                (self.piece_key(manifest.end_offset), piece.finish());
+            self.bucket.put(&object, content).await?;
+            manifest.push(&object, 0, &summary, now_ms);
+        }
+        Ok(())
+    }
+
+    /// Writes the pages that are due, then the manifest. Returns its name.
+    pub async fn write(&mut self, manifest: &mut Manifest) -> Result<String, BucketError> {
+        while let Some(extents @ [.., last]) = manifest.next_page() {
+            let (end_offset, content) = (last.end_offset, format::wrap(&extents));
+            let object =
+                self.key.object(self.rank.generation, end_offset, self.random.u64(..), "page");
+            self.bucket.put(&object, content.into()).await?;
+            manifest.pages.push(Page { object, end_offset });
+        }
+        self.rank.sequence += 1;
+        let name = self.rank.name(self.random.u64(..));
+        self.bucket.put(&self.key.manifest(&name), format::wrap(&manifest.stored()).into()).await?;
+        Ok(name)
+    }
+}

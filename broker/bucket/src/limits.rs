@@ -1,0 +1,23 @@
+//! The bounds that have no config key.
+
+use std::time::Duration;
+
+/// The unit of downloads, checksums and the cache. One answers a usual fetch.
+pub const BLOCK_BYTES: usize = 1 << 20;
+/// With 50 ms for a request, so many blocks in flight give one reader 600 MB/s.
+pub const READ_AHEAD_BLOCKS_MAX: usize = 32;
+/// Requests for readers that are in flight. Each has a connection.
+pub const DOWNLOADS_MAX: usize = 64;
+/// Objects that a broker builds or sends at once. Each takes twice `bucket.object.bytes`.
+pub const UPLOADS_MAX: usize = 8;
+/// A backlog is committed in steps of so many objects, so that a failure wastes little.
+pub const OBJECTS_PER_COMMIT_MAX: usize = 16;
+/// A manifest is written with each upload, so it moves so many older extents to a page.
+pub const PAGE_EXTENTS: usize = 256;
+/// Small requests that a command or a background task has in flight.
+pub const REQUESTS_AT_ONCE: usize = 64;
+/// With the store's retries. An object of the default size needs 0.3 MB/s to make it.
+pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+/// A restore raises epochs by this much, since the backup may lack the last elections.
+pub const EPOCH_STEP: i32 = 1000;
+pub const DAY_MS: u64 = 24 * 60 * 60 * 1000;

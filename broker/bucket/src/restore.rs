@@ -1,0 +1,158 @@
+//! Brings a cluster back from its bucket, or one topic into a running cluster. Both write a
+//! manifest and a pointer for each partition. No broker takes part: an empty log is shorter than
+//! the bucket, so whichever replica leads first continues at the bucket's end.
+
+pub mod cluster;
+mod groups;
+pub mod topic;
+
+use std::sync::Arc;
+
+use ottla_common::coordination::protocol::{Acl, CreateMode, Op, SnapshotNode, Stat};
+use ottla_common::types::{BrokerId, Zxid};
+use ottla_metadata::image::MetadataImage;
+use serde::Serialize;
+
+use crate::bucket::Bucket;
+use crate::error::BucketError;
+use crate::format::manifest::Manifest;
+use crate::format::tail::TailEntry;
+use crate::format::tree::{Nodes, TreeBackup};
+use crate::names::{PartitionKey, Rank, TREE, last_part};
+use crate::owners;
+use crate::reader::load_manifest;
+use crate::store::ObjectStore;
+use crate::tails::{self, Promise, Tail};
+
+/// What a partition has after a restore.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct RestoredPartition {
+    pub topic: String,
+    pub partition: i32,
+    pub start_offset: i64,
+    pub end_offset: i64,
+    /// It has all records that were committed then. `None` if no such time is known.
+    pub complete_at_ms: Option<i64>,
+    /// The lost cluster is known to have had records up to here.
+    pub known_end_offset: i64,
+    /// The producers whose last transactions are aborted here for lack of their markers. Other
+    /// partitions may have these transactions as committed.
+    pub aborted_producers: Vec<i64>,
+    /// Where the copy of a topic is placed.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub replicas: Vec<BrokerId>,
+}
+
+impl RestoredPartition {
+    /// Adds what the bucket knows of the records behind the end.
+    fn with_losses(mut self, found: &Assembled, promise: Option<&Promise>) -> Self {
+        let is_whole = found.known_end_offset <= self.end_offset && found.damage.is_empty();
+        self.known_end_offset = found.known_end_offset.max(promise.map_or(0, Promise::known_end));
+        self.complete_at_ms =
+            promise.filter(|_| is_whole).and_then(|it| it.complete_at_ms(self.end_offset));
+        self
+    }
+}
+
+/// The part of a store that belongs to this cluster, or to the only one.
+pub async fn find_cluster(
+    store: Arc<dyn ObjectStore>,
+    cluster_id: Option<&str>,
+) -> Result<Arc<Bucket>, BucketError> {
+    let all: Vec<String> = owners::clusters(&*store).await?.into_iter().collect();
+    let reason = match (cluster_id, &all[..]) {
+        (Some(id), _) if all.iter().any(|known| known == id) => return Ok(Bucket::new(store, id)),
+        (None, [only]) => return Ok(Bucket::new(store, only)),
+        (_, []) => "no cluster has used this bucket: check bucket.url and its prefix".to_owned(),
+        (Some(id), _) => format!("the bucket has no cluster {id}, but: {}", all.join(", ")),
+        (None, _) => format!("choose one of its clusters with --cluster-id: {}", all.join(", ")),
+    };
+    Err(BucketError::Refused(reason))
+}
+
+/// The newest readable backup of the tree, with its incarnation. Adds to `damage` what is wrong
+/// with newer ones.
+pub async fn load_tree(
+    bucket: &Bucket,
+    damage: &mut Vec<String>,
+) -> Result<Option<(TreeBackup, u32)>, BucketError> {
+    for object in bucket.list(TREE).await?.iter().rev() {
+        let Some(rank) = Rank::of(&object.key) else { continue };
+        match bucket.load(&object.key, None).await {
+            Ok(backup) => return Ok(Some((backup, rank.generation.unsigned_abs()))),
+            Err(error) if error.is_loss() => damage.push(error.to_string()),
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(None)
+}
+
+fn no_backup() -> BucketError {
+    let reason = "the bucket has no readable backup of the cluster's metadata: brokers write one \
+                  unless bucket.backup.enable is false";
+    BucketError::Refused(reason.to_owned())
+}
+
+pub fn image_of(nodes: &Nodes) -> MetadataImage {
+    let stat = Stat { czxid: Zxid(1), mzxid: Zxid(1), ..Stat::default() };
+    let node = |(path, value): (&String, &String)| SnapshotNode {
+        path: path.clone(),
+        data: value.clone().into_bytes(),
+        stat,
+    };
+    MetadataImage::from_snapshot(Zxid(1), &nodes.iter().map(node).collect::<Vec<_>>()).0
+}
+
+/// All that the bucket has of a partition.
+#[derive(Clone, Debug)]
+pub struct Assembled {
+    /// With the pieces of tails.
+    pub manifest: Manifest,
+    /// The highest leader epoch or generation that has written something.
+    pub last_epoch: i32,
+    pub known_end_offset: i64,
+    /// What is wrong with manifests that were passed over.
+    pub damage: Vec<String>,
+}
+
+/// The tails must have been read before: one is deleted only after a manifest has its records.
+pub async fn assemble(
+    bucket: &Bucket,
+    key: PartitionKey,
+    pieces: &[(&Tail, &TailEntry)],
+) -> Result<Assembled, BucketError> {
+    let (mut manifest, mut last_epoch, mut damage) = (Manifest::empty(key, 0), -1, Vec::new());
+    for object in bucket.list(&key.manifests()).await?.iter().rev() {
+        let Some(rank) = Rank::of(&object.key) else { continue };
+        last_epoch = last_epoch.max(rank.generation);
+        match load_manifest(bucket, key, last_part(&object.key)).await {
+            Ok(found) => {
+                manifest = found;
+                break;
+            }
+            Err(error) if error.is_loss() => damage.push(error.to_string()),
+            Err(error) => return Err(error),
+        }
+    }
+    let known_end_offset = tails::extend(&mut manifest, pieces);
+    let last_epoch = pieces.iter().map(|(_, entry)| entry.leader_epoch).fold(last_epoch, i32::max);
+    Ok(Assembled { manifest, last_epoch, known_end_offset, damage })
+}
+
+fn outcome(topic: &str, manifest: &Manifest) -> RestoredPartition {
+    let undone = manifest.aborted.iter().filter(|it| it.last_offset == manifest.end_offset);
+    RestoredPartition {
+        topic: topic.to_owned(),
+        partition: manifest.partition,
+        start_offset: manifest.start_offset,
+        end_offset: manifest.end_offset,
+        complete_at_ms: None,
+        known_end_offset: manifest.end_offset,
+        aborted_producers: undone.map(|aborted| aborted.producer_id).collect(),
+        replicas: Vec::new(),
+    }
+}
+
+fn create(path: String, data: Vec<u8>) -> Op {
+    Op::Create { path, data, mode: CreateMode::Persistent, acl: Acl::open() }
+}

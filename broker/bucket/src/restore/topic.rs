@@ -1,0 +1,227 @@
+//! Copies a topic, as the bucket has it or as of a time, to a new topic of the running cluster. The
+//! copy has objects of its own, so neither topic's retention affects the other.
+
+use std::sync::Arc;
+
+use ottla_common::clock::wall_time_ms;
+use ottla_common::cluster_tree::{
+    ClusterId, ConfigKind, ConfigOverrides, PartitionAssignment, PartitionState, RemoteLog,
+    TopicAssignment,
+};
+use ottla_common::coordination::client::Client;
+use ottla_common::coordination::subscription::{Subscription, SubscriptionEvent};
+use ottla_common::placement::{PlacementRequest, ReplicaCandidate, place};
+use ottla_common::topic_name::check_topic_name;
+use ottla_common::types::{TopicId, Uuid, is_internal_name};
+use ottla_metadata::config::Overrides;
+use ottla_metadata::image::MetadataImage;
+
+use super::{RestoredPartition, assemble, create, image_of, load_tree, no_backup, outcome};
+use crate::archiver::writer::ManifestWriter;
+use crate::bucket::Bucket;
+use crate::error::BucketError;
+use crate::format::manifest::Manifest;
+use crate::format::piece::PieceBuilder;
+use crate::limits::REQUEST_TIMEOUT;
+use crate::names::{PartitionKey, topic_prefix};
+use crate::reader::{RemoteRead, RemoteReader};
+use crate::tails;
+
+const CACHE_BYTES: u64 = 128 << 20;
+
+#[derive(Clone, Debug)]
+pub struct TopicRestore {
+    /// The name or ID of a topic that exists, or is in the trash.
+    pub source: String,
+    pub name: String,
+    /// Each partition ends before its first batch with a later timestamp.
+    pub until_ms: Option<i64>,
+    pub object_bytes: u64,
+}
+
+struct Source {
+    id: TopicId,
+    partitions: usize,
+    replication_factor: usize,
+    configs: Overrides,
+}
+
+fn refused<T>(reason: String) -> Result<T, BucketError> {
+    Err(BucketError::Refused(reason))
+}
+
+/// The topic that has the name now, or else the one that was deleted last.
+fn find(image: &MetadataImage, source: &str) -> Option<Source> {
+    let id: Option<TopicId> = source.parse().ok();
+    if let Some(topic) = image.topic(source).or_else(|| image.topic_by_id(id?)) {
+        return Some(Source {
+            id: topic.id,
+            partitions: topic.partitions.len(),
+            replication_factor: topic.partitions.iter().map(|it| it.replicas.len()).min()?,
+            configs: Overrides::clone(&image.topic_overrides(&topic.name)),
+        });
+    }
+    let named =
+        image.trash.iter().filter(|(it, topic)| Some(**it) == id || topic.value.name == source);
+    let (id, topic) = named.max_by_key(|(_, topic)| topic.value.deleted_at_ms)?;
+    Some(Source {
+        id: *id,
+        partitions: topic.value.partitions.len(),
+        replication_factor: topic.value.partitions.first()?.replicas.len(),
+        configs: topic.value.configs.clone(),
+    })
+}
+
+/// The ID of the cluster that these coordinators have.
+pub async fn cluster_id(client: &Client) -> Result<Option<String>, BucketError> {
+    let found = client.get(ClusterId::PATH).await?;
+    Ok(found.and_then(|(data, _)| ClusterId::decode(&data).ok()).map(|cluster| cluster.id))
+}
+
+/// The cluster as it is now.
+async fn present(client: &Client) -> Result<MetadataImage, BucketError> {
+    let mut tree = Subscription::open(client, "/");
+    match tokio::time::timeout(REQUEST_TIMEOUT, tree.next()).await {
+        Ok(Some(SubscriptionEvent::Snapshot { zxid, nodes })) => {
+            Ok(MetadataImage::from_snapshot(zxid, &nodes).0)
+        }
+        _ => Err(BucketError::Unavailable("cannot read the coordinators' tree".to_owned())),
+    }
+}
+
+pub async fn restore(
+    bucket: &Arc<Bucket>,
+    client: &Client,
+    wanted: &TopicRestore,
+) -> Result<Vec<RestoredPartition>, BucketError> {
+    let name = &wanted.name;
+    check_topic_name(name).map_err(BucketError::Refused)?;
+    let (tree, _) = load_tree(bucket, &mut Vec::new()).await?.ok_or_else(no_backup)?;
+    let image = image_of(&tree.nodes);
+    let Some(source) = find(&image, &wanted.source) else {
+        return refused(format!("the backup has no topic {:?}, also in the trash", wanted.source));
+    };
+    let topic_id = Uuid::random().map_err(|error| BucketError::Refused(error.to_string()))?;
+    // Before the copy, which may take long, and again after it.
+    assign(client, name, &source, topic_id).await?;
+    let mut copies = Vec::new();
+    let assigned = match copy_all(bucket, &source, topic_id, wanted, &mut copies).await {
+        Ok(()) => assign(client, name, &source, topic_id).await,
+        Err(error) => Err(error),
+    };
+    if assigned.is_err() {
+        // No znode names these objects. What is left shows in "ottla bucket verify".
+        let listed = bucket.list(&topic_prefix(topic_id)).await.unwrap_or_default();
+        let _ = bucket.delete_all(&listed.into_iter().map(|it| it.key).collect::<Vec<_>>()).await;
+    }
+    let assignment = assigned?;
+    client.ensure(RemoteLog::PARENT).await?;
+    let mut ops = vec![
+        create(TopicAssignment::path(name), assignment.encode()),
+        create(TopicAssignment::partitions_path(name), Vec::new()),
+    ];
+    for ((pointer, outcome), placed) in copies.iter_mut().zip(&assignment.partitions) {
+        outcome.replicas.clone_from(&placed.replicas);
+        let state = PartitionState {
+            leader: placed.replicas.first().copied(),
+            leader_epoch: pointer.leader_epoch + 1,
+            isr: placed.replicas.clone(),
+            ..PartitionState::default()
+        };
+        ops.push(create(RemoteLog::path(topic_id, pointer.partition), pointer.encode()));
+        ops.push(create(PartitionState::partition_path(name, pointer.partition), Vec::new()));
+        ops.push(create(PartitionState::path(name, pointer.partition), state.encode()));
+    }
+    let mut configs = source.configs;
+    configs.retain(|key, _| !key.ends_with(".throttled.replicas"));
+    if !configs.is_empty() {
+        let path = ConfigOverrides::path(ConfigKind::Topics, name);
+        ops.push(create(path, ConfigOverrides::new(configs).encode()));
+    }
+    client.multi(ops).await?;
+    Ok(copies.into_iter().map(|(_, outcome)| outcome).collect())
+}
+
+/// Places the new topic, on fewer brokers than the source if there are not enough.
+async fn assign(
+    client: &Client,
+    name: &str,
+    source: &Source,
+    topic_id: TopicId,
+) -> Result<TopicAssignment, BucketError> {
+    let (image, Source { partitions, replication_factor, .. }) = (present(client).await?, source);
+    if is_internal_name(name)
+        || image.topic_colliding_with(name).is_some()
+        || client.exists(&TopicAssignment::path(name)).await?.is_some()
+    {
+        return refused(format!("the name {name} is taken: choose another with --as"));
+    }
+    let usable = image.brokers.values().filter(|broker| {
+        image.takes_replicas(broker.id) && !image.remote.brokers_without.contains(&broker.id)
+    });
+    let brokers: Vec<_> =
+        usable.map(|it| ReplicaCandidate { broker_id: it.id, rack: it.rack.clone() }).collect();
+    let request = PlacementRequest {
+        first_partition: 0,
+        partitions: *partitions,
+        replication_factor: *replication_factor.min(&brokers.len()),
+        start: fastrand::usize(..1000),
+    };
+    let Some(placed) = place(&brokers, request) else {
+        return refused("no running broker has a bucket and takes new replicas".to_owned());
+    };
+    let assigned = |replicas| PartitionAssignment { replicas, ..PartitionAssignment::default() };
+    Ok(TopicAssignment { topic_id, partitions: placed.into_iter().map(assigned).collect() })
+}
+
+async fn copy_all(
+    bucket: &Arc<Bucket>,
+    source: &Source,
+    topic_id: TopicId,
+    wanted: &TopicRestore,
+    copies: &mut Vec<(RemoteLog, RestoredPartition)>,
+) -> Result<(), BucketError> {
+    let reader = RemoteReader::new(bucket.clone(), CACHE_BYTES);
+    let (all_tails, _) = tails::load(bucket, tails::list(bucket).await?).await?;
+    let (pieces, promises) = (tails::by_partition(&all_tails), tails::promises(&all_tails));
+    for partition in (0_i32..).take(source.partitions) {
+        let from = PartitionKey { topic_id: source.id, partition };
+        let found =
+            assemble(bucket, from, pieces.get(&from).map_or(&[][..], Vec::as_slice)).await?;
+        if let Some(damage) = found.damage.first() {
+            return refused(damage.clone());
+        }
+        let to = PartitionKey { topic_id, partition };
+        let mut writer = ManifestWriter::new(bucket.clone(), to, fastrand::u64(..));
+        let mut copy = Manifest::empty(to, found.manifest.start_offset);
+        let mut until = found.manifest.end_offset;
+        while copy.end_offset < until {
+            let mut piece = PieceBuilder::new(copy.end_offset);
+            while piece.end_offset() < until && piece.bytes() < wanted.object_bytes {
+                let chunk =
+                    reader.read(&found.manifest, RemoteRead::at(piece.end_offset())).await?;
+                let is_late = |time: i64| wanted.until_ms.is_some_and(|until| time > until);
+                let mut all =
+                    ottla_protocol::record_batch::batches(chunk.batches.clone()).flatten();
+                if let Some(late) = all.find(|batch| is_late(batch.header.max_timestamp)) {
+                    until = late.header.base_offset.max(piece.end_offset());
+                }
+                piece.add(chunk, until)?;
+            }
+            writer.append(&mut copy, piece, wall_time_ms()).await?;
+        }
+        copy.abort_unended();
+        copy.leader_epoch = copy.epochs.last().map_or(0, |last| last.epoch + 1);
+        writer.stay_above(copy.leader_epoch, None);
+        let name = writer.write(&mut copy).await?;
+        let mut outcome = outcome(&wanted.name, &copy);
+        if until < found.manifest.end_offset {
+            // The later records are not wanted.
+            outcome.complete_at_ms = wanted.until_ms;
+        } else {
+            outcome = outcome.with_losses(&found, promises.get(&from));
+        }
+        copies.push((copy.pointer(&name), outcome));
+    }
+    Ok(())
+}

@@ -1,0 +1,132 @@
+//! The decisions of tiered storage: where a log starts, what wins when a log and the bucket
+//! disagree, what is uploaded, and what may go. Pure.
+
+use ottla_common::cluster_tree::RemoteLog;
+
+use crate::format::manifest::{Manifest, epoch_at};
+use crate::format::piece::EpochStart;
+use crate::format::tail::TailEntry;
+use crate::limits::DAY_MS;
+
+/// A replica's log at one moment.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LocalLog {
+    pub leader_epoch: i32,
+    /// The last leader epoch that began with an unclean election; -1 if there was none.
+    pub unclean_epoch: i32,
+    /// The first offset on disk.
+    pub start: i64,
+    /// Records before it are committed, flushed, and in no open transaction.
+    pub stable_end: i64,
+    pub end: i64,
+    /// The records before `start` were not deleted, but left to the bucket.
+    pub is_evicted: bool,
+    pub bytes: u64,
+    /// How far the log is compacted.
+    pub cleaned: i64,
+    /// The log of a mirror has given up the records from this offset on, in this leadership.
+    pub cut: Option<i64>,
+}
+
+/// What the configs ask of a partition.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Policy {
+    pub is_tiered: bool,
+    pub uploads: bool,
+    pub deletes_on_disable: bool,
+    /// False while the configs are in doubt, or an adoption is on hold.
+    pub may_delete: bool,
+    /// `None` for no limit, and while the clock is not trusted.
+    pub retention_ms: Option<i64>,
+    pub retention_bytes: Option<u64>,
+    pub delete_retention_ms: i64,
+    pub object_bytes: u64,
+    pub object_ms: u64,
+    pub delete_delay_ms: u64,
+}
+
+/// The first offset that clients may read. `None` while a log that continues in the bucket has no
+/// pointer: any answer could make a consumer skip records.
+pub fn log_start(local_start: i64, is_evicted: bool, pointer: Option<&RemoteLog>) -> Option<i64> {
+    match pointer {
+        Some(pointer) if is_evicted || pointer.is_tiered => Some(pointer.start_offset),
+        Some(pointer) => Some(pointer.start_offset.max(local_start)),
+        None => (!is_evicted).then_some(local_start),
+    }
+}
+
+/// Whether a new leader has to give up its log, and continue at the bucket's end. That is so if it
+/// lacks records that the bucket has, unless it has taken others since.
+pub fn bucket_wins(pointer: &RemoteLog, log: &LocalLog, epochs: &[EpochStart]) -> bool {
+    let has_records = log.start < log.end;
+    let last_epoch = epoch_at(epochs, log.end - 1).filter(|_| has_records);
+    if pointer.manifest.is_none() || last_epoch.is_some_and(|last| last > pointer.leader_epoch) {
+        return false;
+    }
+    // Compaction removes epochs, so they count only after an election that can lose records.
+    let last = pointer.end_offset - 1;
+    let differs = log.unclean_epoch > pointer.leader_epoch
+        && pointer.has_records()
+        && last >= log.start
+        && epoch_at(epochs, last) != Some(pointer.last_epoch);
+    log.end < pointer.end_offset || differs
+}
+
+/// The first offset at which the manifest has a record that the log has not, as far as the log
+/// reaches back; the manifest's end if there is none.
+pub fn agreed_until(manifest: &Manifest, log: &LocalLog, epochs: &[EpochStart]) -> i64 {
+    let (from, until) = (manifest.start_offset.max(log.start), manifest.end_offset.min(log.end));
+    let starts = manifest.epochs.iter().chain(epochs).map(|start| start.offset).chain([from]);
+    let differs = |offset: &i64| {
+        let both = manifest.epoch_at(*offset).zip(epoch_at(epochs, *offset));
+        (from..until).contains(offset) && both.is_some_and(|(remote, local)| remote != local)
+    };
+    starts.filter(differs).min().unwrap_or(until)
+}
+
+/// How far a replica may evict, by a manifest that it has read from the bucket itself.
+pub fn evictable_until(manifest: &Manifest, log: &LocalLog, epochs: &[EpochStart]) -> Option<i64> {
+    let is_current = manifest.is_tiered && manifest.leader_epoch >= log.unclean_epoch;
+    is_current.then(|| agreed_until(manifest, log, epochs).min(log.stable_end))
+}
+
+/// Where the log starts after retention has removed whole extents. `local_bytes` are those behind
+/// the manifest's end, so that a record in both tiers counts once.
+pub fn retained_from(manifest: &Manifest, local_bytes: u64, policy: &Policy, now_ms: i64) -> i64 {
+    let (mut start, mut bytes_left) = (manifest.start_offset, manifest.bytes() + local_bytes);
+    for extent in &manifest.extents {
+        bytes_left -= extent.bytes;
+        let age_ms = now_ms.saturating_sub(extent.max_timestamp);
+        let is_old = policy.retention_ms.is_some_and(|max| age_ms > max);
+        if !is_old && policy.retention_bytes.is_none_or(|max| bytes_left < max) {
+            break;
+        }
+        start = start.max(extent.end_offset);
+    }
+    start
+}
+
+/// Whether the backup of a compacted log is to be replaced: it has twice the log's size, it has
+/// kept deleted keys for a day, or the cleaner may have removed a tombstone that it lacks.
+pub fn needs_rewrite(manifest: &Manifest, log: &LocalLog, policy: &Policy, now_ms: i64) -> bool {
+    let may_lack_tombstones = log.cleaned > manifest.end_offset
+        && now_ms.saturating_sub(manifest.written_at_ms) >= policy.delete_retention_ms;
+    let is_old = now_ms.abs_diff(manifest.rewritten_at_ms) >= DAY_MS;
+    log.cleaned > manifest.cleaned_offset
+        && !manifest.extents.is_empty()
+        && !log.is_evicted
+        && !manifest.is_tiered
+        && (manifest.bytes() >= log.bytes.saturating_mul(2) || is_old || may_lack_tombstones)
+}
+
+/// Whether a restore would have no use for a piece of a tail: the manifest has its records, or an
+/// unclean election has given them up.
+pub fn is_superseded(entry: &TailEntry, pointer: &RemoteLog, unclean_epoch: i32) -> bool {
+    let is_given_up = entry.leader_epoch < unclean_epoch;
+    pointer.manifest.is_some()
+        && pointer.leader_epoch >= unclean_epoch
+        && (is_given_up || entry.piece.end_offset <= pointer.end_offset)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,198 @@
+//! A folder as a bucket: for trying things out, and for a file system that all brokers share.
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tokio::sync::{Semaphore, oneshot};
+
+use super::{Call, Listed, ObjectStore};
+use crate::error::BucketError;
+
+/// The first object of a bucket is below this folder.
+const OWNERS: &str = "owners";
+/// Calls that may be in the file system at once.
+const THREADS_MAX: usize = 32;
+
+#[derive(Debug)]
+pub struct FolderStore {
+    root: PathBuf,
+    threads: Arc<Semaphore>,
+}
+
+impl FolderStore {
+    /// The folder is never created: it may be a volume that is not mounted.
+    pub fn new(root: PathBuf) -> Self {
+        Self { root, threads: Arc::new(Semaphore::new(THREADS_MAX)) }
+    }
+
+    /// A call into a share that hangs never returns. So it gets a thread of its own: in the
+    /// runtime's pool, such calls would use up the threads of the logs, and hold up the stop.
+    fn run<T: Send + 'static>(
+        &self,
+        key: &str,
+        work: impl FnOnce(&Path, &Path) -> io::Result<T> + Send + 'static,
+    ) -> Call<'static, T> {
+        let (root, key) = (self.root.clone(), key.to_owned());
+        let run = move || {
+            let path = root.join(&key);
+            if key.starts_with('/') || key.split('/').any(|part| part == "..") {
+                return Err(BucketError::damaged(&key, "its name leads out of the bucket"));
+            }
+            let unavailable = |path: &Path, what: &dyn std::fmt::Display| {
+                BucketError::Unavailable(format!("{}: {what}", path.display()))
+            };
+            if !root.is_dir() {
+                return Err(unavailable(&root, &"no such folder (create or mount it)"));
+            }
+            // Nothing may be written to an empty mount point, or be found missing from it.
+            if !key.starts_with(OWNERS) && !root.join(OWNERS).is_dir() {
+                return Err(unavailable(&root, &"the folder holds no bucket (is it mounted?)"));
+            }
+            work(&root, &path).map_err(|error| match error.kind() {
+                ErrorKind::NotFound => BucketError::Missing(key.clone()),
+                _ => unavailable(&path, &error),
+            })
+        };
+        let threads = self.threads.clone();
+        Box::pin(async move {
+            let slot = threads.acquire_owned().await;
+            let (sender, done) = oneshot::channel();
+            let started = std::thread::Builder::new().name("bucket".to_owned()).spawn(move || {
+                let _slot = slot;
+                // The caller may have given up.
+                let _ = sender.send(run());
+            });
+            started.map_err(|error| BucketError::Unavailable(error.to_string()))?;
+            done.await.unwrap_or_else(|error| Err(BucketError::Unavailable(error.to_string())))
+        })
+    }
+}
+
+impl ObjectStore for FolderStore {
+    fn put<'a>(&'a self, key: &'a str, content: Bytes) -> Call<'a, ()> {
+        self.run(key, move |root, path| {
+            // The deletion of a neighbour removes the folders that it finds empty.
+            for _ in 0..3 {
+                if unless_gone(write(root, path, &content))?.is_some() {
+                    return Ok(());
+                }
+            }
+            Err(io::Error::other("its folder keeps disappearing"))
+        })
+    }
+
+    fn get<'a>(&'a self, key: &'a str, range: Option<Range<u64>>) -> Call<'a, Bytes> {
+        self.run(key, move |_, path| {
+            let mut file = File::open(path)?;
+            let (range, length) = (range.unwrap_or(0..u64::MAX), file.metadata()?.len());
+            let size = range.end.min(length).saturating_sub(range.start);
+            let mut content = Vec::with_capacity(usize::try_from(size).unwrap_or(0));
+            file.seek(SeekFrom::Start(range.start))?;
+            file.take(size).read_to_end(&mut content)?;
+            Ok(content.into())
+        })
+    }
+
+    fn list<'a>(&'a self, prefix: &'a str) -> Call<'a, Vec<Listed>> {
+        self.run(prefix, |root, path| {
+            let (mut folders, mut found) = (vec![path.to_owned()], Vec::new());
+            while let Some(folder) = folders.pop() {
+                for entry in unless_gone(fs::read_dir(folder))?.into_iter().flatten() {
+                    let path = entry?.path();
+                    let Some(metadata) = unless_gone(fs::metadata(&path))? else { continue };
+                    let key = path.strip_prefix(root).ok().and_then(Path::to_str);
+                    match key {
+                        _ if metadata.is_dir() => folders.push(path),
+                        Some(key) if !key.ends_with(".tmp") => {
+                            found.push(Listed { key: key.to_owned(), bytes: metadata.len() });
+                        }
+                        _ => {}
+                    }
+                }
+            }
+            Ok(found)
+        })
+    }
+
+    fn delete<'a>(&'a self, key: &'a str) -> Call<'a, ()> {
+        self.run(key, |root, path| {
+            unless_gone(fs::remove_file(path))?;
+            // Fails at the first folder that is not empty.
+            let emptied = path.ancestors().skip(1).take(3).take_while(|folder| *folder != root);
+            let _ = emptied.into_iter().try_for_each(fs::remove_dir);
+            Ok(())
+        })
+    }
+}
+
+fn unless_gone<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+fn write(root: &Path, path: &Path, content: &[u8]) -> io::Result<()> {
+    let folder = path.parent().unwrap_or(root);
+    let is_new = !folder.is_dir();
+    // The next line would create a root that has just gone.
+    fs::metadata(root)?;
+    fs::create_dir_all(folder)?;
+    let temporary = folder.join(format!("{:016x}.tmp", fastrand::u64(..)));
+    let written = File::create(&temporary).and_then(|mut file| {
+        file.write_all(content)?;
+        file.sync_data()?;
+        fs::rename(&temporary, path)
+    });
+    written.inspect_err(|_| drop(fs::remove_file(&temporary)))?;
+    let folders = folder.ancestors().take_while(|folder| folder.starts_with(root));
+    folders.take(if is_new { usize::MAX } else { 1 }).try_for_each(|it| File::open(it)?.sync_all())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_empty_mount_point_is_no_bucket_and_lacks_no_object() {
+        let folder = ottla_testing::folder();
+        let store = FolderStore::new(folder.path().to_owned());
+        let content = || Bytes::from_static(b"0123456789");
+        assert!(matches!(store.put("a/b", content()).await, Err(BucketError::Unavailable(_))));
+        assert!(matches!(store.get("a/b", None).await, Err(BucketError::Unavailable(_))));
+
+        store.put("owners/c/1", Bytes::new()).await.unwrap();
+        store.put("a/b/c", content()).await.unwrap();
+        assert_eq!(store.get("a/b/c", Some(8..20)).await.unwrap(), "89");
+        assert_eq!(store.list("a/").await.unwrap(), [Listed { key: "a/b/c".into(), bytes: 10 }]);
+        store.delete("a/b/c").await.unwrap();
+        assert_eq!(store.get("a/b/c", None).await, Err(BucketError::Missing("a/b/c".into())));
+        assert!(store.get("a/../../x", None).await.unwrap_err().is_loss());
+    }
+
+    #[test]
+    fn a_folder_that_hangs_takes_few_threads_and_does_not_hold_up_the_stop() {
+        let folder = ottla_testing::folder();
+        let store = FolderStore::new(folder.path().to_owned());
+        let gate = Arc::new(parking_lot::Mutex::new(()));
+        let closed = gate.lock();
+        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        runtime.block_on(async {
+            for _ in 0..2 * THREADS_MAX {
+                let gate = gate.clone();
+                let call = store.run(OWNERS, move |_, _| {
+                    drop(gate.lock());
+                    Ok(())
+                });
+                assert!(futures_util::FutureExt::now_or_never(call).is_none());
+            }
+        });
+        assert_eq!(store.threads.available_permits(), 0);
+        drop(runtime);
+        drop(closed);
+    }
+}

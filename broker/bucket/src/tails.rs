@@ -1,0 +1,164 @@
+//! Reads the directories of tails, and continues a manifest with their pieces.
+
+use std::collections::HashMap;
+
+use crate::bucket::{Bucket, each};
+use crate::error::BucketError;
+use crate::format::manifest::Manifest;
+use crate::format::tail::{BackedUp, Behind, TailDirectory, TailEntry};
+use crate::names::{PartitionKey, TAILS, TailName};
+use crate::store::Call;
+
+#[derive(Clone, Debug)]
+pub struct Tail {
+    pub key: String,
+    pub name: TailName,
+    pub directory: TailDirectory,
+}
+
+/// The oldest first.
+pub async fn list(bucket: &Bucket) -> Result<Vec<(String, TailName)>, BucketError> {
+    let listed = bucket.list(TAILS).await?.into_iter();
+    Ok(listed.filter_map(|it| TailName::of(&it.key).map(|name| (it.key, name))).collect())
+}
+
+/// The tails that could be read, and what is wrong with the others. One that has been deleted since
+/// it was listed is neither.
+pub async fn load(
+    bucket: &Bucket,
+    names: Vec<(String, TailName)>,
+) -> Result<(Vec<Tail>, Vec<BucketError>), BucketError> {
+    let mut jobs: Vec<Call<'_, Tail>> = Vec::new();
+    for (key, name) in names {
+        jobs.push(Box::pin(async move {
+            let directory = bucket.load(&key, Some(0..name.directory_bytes)).await?;
+            Ok(Tail { key, name, directory })
+        }));
+    }
+    let (mut tails, mut damaged) = (Vec::new(), Vec::new());
+    for loaded in each(jobs).await {
+        match loaded {
+            Ok(tail) => tails.push(tail),
+            Err(BucketError::Missing(_)) => {}
+            Err(error) if error.is_loss() => damaged.push(error),
+            Err(error) => return Err(error),
+        }
+    }
+    Ok((tails, damaged))
+}
+
+pub type TailPieces<'a> = Vec<(&'a Tail, &'a TailEntry)>;
+
+pub fn by_partition(tails: &[Tail]) -> HashMap<PartitionKey, TailPieces<'_>> {
+    let mut pieces: HashMap<_, Vec<_>> = HashMap::new();
+    for tail in tails {
+        for entry in &tail.directory.entries {
+            pieces.entry(entry.key()).or_default().push((tail, entry));
+        }
+    }
+    pieces
+}
+
+/// What the last leader of a partition has said about its backup, in its last round. Only this
+/// shows that the newest tail with records is lost, or all objects of a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Promise {
+    pub leader_epoch: i32,
+    pub round_at_ms: i64,
+    /// The bucket had the records before it.
+    pub end_offset: i64,
+    pub behind: Option<Behind>,
+}
+
+impl Promise {
+    /// The offset that a manifest with its tails has to reach. An unclean election or a restore
+    /// may have given up the promised records.
+    pub fn due_end(&self, manifest: &Manifest) -> i64 {
+        if self.leader_epoch >= manifest.unclean_epoch { self.end_offset } else { 0 }
+    }
+
+    /// The partition had records up to here.
+    pub fn known_end(&self) -> i64 {
+        self.behind.map_or(self.end_offset, |behind| behind.high_watermark)
+    }
+
+    /// A time at which no record from `end_offset` on was committed.
+    pub fn complete_at_ms(&self, end_offset: i64) -> Option<i64> {
+        match self.behind.filter(|behind| behind.high_watermark > end_offset) {
+            _ if self.end_offset > end_offset => None,
+            Some(behind) => behind.complete_at_ms,
+            None => Some(self.round_at_ms),
+        }
+    }
+}
+
+pub fn promises(tails: &[Tail]) -> HashMap<PartitionKey, Promise> {
+    let mut newest: HashMap<PartitionKey, Promise> = HashMap::new();
+    for Tail { directory, .. } in tails {
+        let Some(round_at_ms) = directory.complete_at_ms else { continue };
+        let lags: HashMap<_, _> =
+            directory.behind.iter().map(|it| ((it.topic_id, it.partition), *it)).collect();
+        for (&topic_id, partitions) in &directory.led {
+            for &BackedUp(partition, leader_epoch, end_offset) in partitions {
+                let behind = lags.get(&(topic_id, partition)).copied();
+                let promise = Promise { leader_epoch, round_at_ms, end_offset, behind };
+                let known = newest.entry(PartitionKey { topic_id, partition }).or_insert(promise);
+                if (leader_epoch, round_at_ms) > (known.leader_epoch, known.round_at_ms) {
+                    *known = promise;
+                }
+            }
+        }
+    }
+    newest
+}
+
+/// Appends the pieces that continue the manifest. All leaders since the last unclean election have
+/// uploaded the same records, so any of their pieces will do. Returns the highest offset in these
+/// pieces, which is beyond the new end if one in between is lost.
+pub fn extend(manifest: &mut Manifest, pieces: &[(&Tail, &TailEntry)]) -> i64 {
+    let epochs = pieces.iter().map(|(_, entry)| entry.unclean_epoch);
+    let unclean_epoch = epochs.fold(manifest.unclean_epoch, i32::max);
+    let mut pieces = pieces.to_vec();
+    pieces.retain(|(_, entry)| entry.leader_epoch >= unclean_epoch);
+    pieces.sort_by_key(|(_, entry)| entry.piece.base_offset);
+    for (_, entry) in &pieces {
+        manifest.advance_start(entry.log_start_offset);
+    }
+    for (tail, TailEntry { piece, position, .. }) in &pieces {
+        if (piece.base_offset..piece.end_offset).contains(&manifest.end_offset) {
+            let position = tail.name.directory_bytes + position;
+            manifest.push(&tail.key, position, piece, tail.name.written_at_ms);
+        }
+    }
+    pieces.iter().map(|(_, entry)| entry.piece.end_offset).fold(manifest.end_offset, i64::max)
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_common::types::Uuid;
+
+    use super::*;
+
+    const KEY: PartitionKey = PartitionKey { topic_id: Uuid([7; 16]), partition: 0 };
+
+    fn round(broker_id: i32, at_ms: i64, led: &[BackedUp]) -> Tail {
+        let directory = TailDirectory {
+            complete_at_ms: Some(at_ms),
+            led: [(KEY.topic_id, led.to_vec())].into(),
+            ..TailDirectory::default()
+        };
+        let name = TailName { written_at_ms: at_ms, broker_id, directory_bytes: 0 };
+        let directory = crate::format::unwrap("tail", &crate::format::wrap(&directory)).unwrap();
+        Tail { key: name.key(0), name, directory }
+    }
+
+    #[test]
+    fn a_broker_vouches_only_for_the_time_in_which_it_led() {
+        let mut tails = vec![round(1, 1000, &[BackedUp(0, 4, 10)]), round(1, 9000, &[])];
+        let promise = promises(&tails)[&KEY];
+        assert_eq!((promise.complete_at_ms(10), promise.complete_at_ms(9)), (Some(1000), None));
+        // The next leader's clock is behind.
+        tails.push(round(2, 500, &[BackedUp(0, 5, 20)]));
+        assert_eq!(promises(&tails)[&KEY].known_end(), 20);
+    }
+}

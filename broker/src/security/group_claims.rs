@@ -1,0 +1,139 @@
+//! Finds a login's groups in the claims of a verified OAuth token. Pure.
+//!
+//! A token whose groups cannot be read in full is refused: a Deny for a missing group would not
+//! apply.
+
+use std::collections::BTreeSet;
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use ottla_common::acl::WILDCARD;
+use ottla_metadata::limits::{LOGIN_GROUPS_MAX, LOGIN_GROUPS_SIZE_MAX};
+use serde_json::Value;
+
+/// The groups in the claims at `paths`. The caller has verified the token. An error is for the
+/// operator, and quotes nothing of the token.
+pub(super) fn of_token(token: &str, paths: &[String]) -> Result<BTreeSet<String>, String> {
+    if paths.is_empty() {
+        return Ok(BTreeSet::new());
+    }
+    let encoded = token.split('.').nth(1).unwrap_or_default().trim_end_matches('=');
+    let bytes = URL_SAFE_NO_PAD.decode(encoded).ok();
+    let claims: Option<Value> = bytes.and_then(|bytes| serde_json::from_slice(&bytes).ok());
+    of_claims(&claims.ok_or("the token's claims cannot be read")?, paths)
+}
+
+fn of_claims(claims: &Value, paths: &[String]) -> Result<BTreeSet<String>, String> {
+    let mut groups = BTreeSet::new();
+    for path in paths {
+        if is_withheld(claims, path) {
+            return Err(format!(
+                "the provider has left the claim {path} out of the token, as Entra does for a user \
+                 with many groups; let it send only the groups assigned to this application"
+            ));
+        }
+        for claim in values_at(claims, path) {
+            for item in claim.as_array().map_or(std::slice::from_ref(claim), Vec::as_slice) {
+                groups.insert(match item {
+                    Value::Null => continue,
+                    Value::String(name) => name.clone(),
+                    Value::Number(id) => id.to_string(),
+                    _ => return Err(format!("the token's claim {path} is not a list of names")),
+                });
+            }
+        }
+    }
+    // No valid ACL names these, and a stored one for `Group:*` must stay without effect.
+    groups.retain(|name| !name.is_empty() && name != WILDCARD);
+    let size: usize = groups.iter().map(String::len).sum();
+    if groups.len() > LOGIN_GROUPS_MAX || size > LOGIN_GROUPS_SIZE_MAX {
+        return Err(format!(
+            "the token has {} groups with {size} bytes; the limits are {LOGIN_GROUPS_MAX} groups \
+             and {LOGIN_GROUPS_SIZE_MAX} bytes",
+            groups.len()
+        ));
+    }
+    Ok(groups)
+}
+
+/// A dot in a path leads into an object, or is part of a name such as `https://example.com/groups`.
+/// All readings count.
+fn values_at<'a>(object: &'a Value, path: &str) -> Vec<&'a Value> {
+    let mut found = Vec::from_iter(object.get(path));
+    for (name, rest) in splits(path) {
+        found.extend(object.get(name).into_iter().flat_map(|inner| values_at(inner, rest)));
+    }
+    found
+}
+
+/// The text before and after each dot.
+fn splits(path: &str) -> impl Iterator<Item = (&str, &str)> {
+    path.match_indices('.').filter_map(|(at, _)| path.get(..at).zip(path.get(at + 1..)))
+}
+
+/// Whether the token only refers to the claim (OpenID Connect Core, 5.6.2), or has Entra's shorter
+/// marker for that.
+fn is_withheld(claims: &Value, path: &str) -> bool {
+    let is_elsewhere =
+        |name: &str| claims.get("_claim_names").is_some_and(|names| names.get(name).is_some());
+    let has_marker = claims.get("hasgroups").is_some_and(|marker| *marker != false);
+    is_elsewhere(path)
+        || splits(path).any(|(name, _)| is_elsewhere(name))
+        || (path == "groups" && has_marker)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn groups(claims: &Value, paths: &str) -> Result<String, String> {
+        let token = format!("e30.{}.c2ln", URL_SAFE_NO_PAD.encode(claims.to_string()));
+        let paths: Vec<String> = paths.split_whitespace().map(str::to_owned).collect();
+        of_token(&token, &paths).map(|names| Vec::from_iter(names).join("|"))
+    }
+
+    #[test]
+    fn paths_lead_into_objects_and_names_may_have_dots_and_slashes() {
+        let claims = json!({
+            "groups": ["/eng/ops", "Ops", "", "*", 17],
+            "team": "CN=a,OU=b c",
+            "nothing": null,
+            "realm_access": {"roles": ["reader"]},
+            "resource_access": {"kafka.prod": {"roles": ["writer"]}},
+            "https://example.com/groups": ["sales"],
+        });
+        for (paths, expected) in [
+            ("", ""),
+            ("groups", "/eng/ops|17|Ops"),
+            ("team", "CN=a,OU=b c"),
+            ("nothing missing team.missing", ""),
+            ("realm_access.roles resource_access.kafka.prod.roles", "reader|writer"),
+            ("https://example.com/groups", "sales"),
+        ] {
+            assert_eq!(groups(&claims, paths).unwrap(), expected, "{paths}");
+        }
+        assert!(groups(&claims, "realm_access").unwrap_err().contains("not a list of names"));
+    }
+
+    #[test]
+    fn a_marker_refuses_the_token_only_if_it_stands_for_a_claim_that_is_read() {
+        for mut claims in [json!({"_claim_names": {"groups": "src1"}}), json!({"hasgroups": true})]
+        {
+            claims["roles"] = json!(["reader"]);
+            assert!(groups(&claims, "roles groups").unwrap_err().contains("left the claim groups"));
+            assert_eq!(groups(&claims, "roles").unwrap(), "reader");
+        }
+        assert!(groups(&json!({"_claim_names": {"access": "src1"}}), "access.roles").is_err());
+    }
+
+    #[test]
+    fn groups_beyond_the_limits_are_not_cut_off() {
+        let numbered = |count: usize| json!({"groups": Vec::from_iter(0..count)});
+        assert!(groups(&numbered(LOGIN_GROUPS_MAX), "groups").is_ok());
+        assert!(groups(&numbered(LOGIN_GROUPS_MAX + 1), "groups").is_err());
+        let long = json!({"groups": "g".repeat(LOGIN_GROUPS_SIZE_MAX + 1)});
+        assert!(groups(&long, "groups").is_err());
+    }
+}

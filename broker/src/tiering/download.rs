@@ -1,0 +1,83 @@
+//! Fetches back the records that a replica has only in the bucket although its topic is not tiered:
+//! after a restore, or when tiering was switched off. The newest come first, so the log stays in
+//! one piece and serves all the while.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use ottla_bucket::error::BucketError;
+use ottla_bucket::reader::RemoteRead;
+use ottla_common::tasks;
+use ottla_protocol::record_batch::batches;
+use ottla_storage::log::tier::{EarlierRecords, ProducerSeed};
+
+use crate::replication::partition::Partition;
+
+/// About the size of the segments that are made.
+const SEGMENT_BYTES: u64 = 32 << 20;
+/// The indexes of a segment hold offsets below 2^31, relative to its first.
+const SEGMENT_OFFSETS_MAX: i64 = 1 << 30;
+/// Downloads leave this much of a disk, or a tenth of a small one, to new records.
+const FREE_BYTES_MIN: u64 = 2 << 30;
+
+pub(super) fn is_wanted(partition: &Partition) -> bool {
+    partition.has_remote_part()
+        && !partition.tiering().is_enabled
+        // Until the leader has noticed the change, the records may be about to be deleted.
+        && partition.pointer().is_some_and(|pointer| !pointer.is_tiered)
+}
+
+/// Puts one segment before the log. Returns whether it has.
+pub(super) async fn step(partition: &Arc<Partition>) -> Result<bool, BucketError> {
+    if !is_wanted(partition) || partition.is_stalled() {
+        return Ok(false);
+    }
+    let (manifest, figures) = (partition.manifest().await?, partition.figures());
+    let volume =
+        tasks::block_in_place(|| figures.dir.file_system().volume_bytes(figures.dir.path()));
+    if volume.is_ok_and(|(total, free)| free < FREE_BYTES_MIN.min(total / 10)) {
+        return Err(BucketError::Refused(format!(
+            "{} is almost full",
+            figures.dir.path().display()
+        )));
+    }
+    let (end_offset, mut bytes) = (figures.offsets.start, 0);
+    let mut base_offset = end_offset;
+    for extent in manifest.extents.iter().rev().filter(|extent| extent.base_offset < end_offset) {
+        if bytes >= SEGMENT_BYTES {
+            break;
+        }
+        (base_offset, bytes) = (extent.base_offset, bytes + extent.bytes);
+    }
+    let start = partition.log_start_offset();
+    let base_offset = base_offset.max(start).max(end_offset - SEGMENT_OFFSETS_MAX);
+    if base_offset >= end_offset || manifest.end_offset < end_offset {
+        return Err(BucketError::Outdated);
+    }
+    let (mut content, mut headers, mut aborted) = (Vec::new(), Vec::new(), BTreeSet::new());
+    let mut offset = base_offset;
+    while offset < end_offset {
+        let chunk = partition.read_remote(RemoteRead::at(offset)).await?;
+        for batch in
+            batches(chunk.batches).flatten().take_while(|it| it.header.base_offset < end_offset)
+        {
+            content.extend_from_slice(&batch.bytes);
+            headers.push(batch.header);
+        }
+        aborted.extend(chunk.aborted);
+        offset = chunk.next_offset.max(offset + 1);
+    }
+    // A segment that is not the log's first begins with a whole batch.
+    let first = headers.first().map_or(base_offset, |header| header.base_offset);
+    let base_offset = base_offset.min(first).max(start);
+    let mut producers = ProducerSeed::default();
+    for (producer_id, first_offset) in aborted.into_iter().filter(|(_, begun)| *begun < first) {
+        let next = headers.iter().find(|header| header.producer_id == producer_id);
+        producers.add_open(producer_id, next.map_or(0, |it| it.producer_epoch), first_offset);
+    }
+    let records = EarlierRecords { base_offset, end_offset, batches: content.into(), producers };
+    let partition = partition.clone();
+    let prepended = tasks::spawn_blocking(move || partition.prepend(records)).await;
+    let prepended = prepended.map_err(|_| BucketError::Outdated)?;
+    prepended.map_err(|error| BucketError::Unavailable(error.to_string()))
+}

@@ -1,0 +1,83 @@
+//! A partition in one leader epoch, as the archiver sees it.
+
+use std::sync::Arc;
+
+use ottla_bucket::archiver::LedLog;
+use ottla_bucket::error::BucketError;
+use ottla_bucket::format::piece::{Chunk, EpochStart};
+use ottla_bucket::rules::LocalLog;
+use ottla_bucket::store::Call;
+use ottla_common::cluster_tree::RemoteLog;
+use ottla_common::tasks;
+use ottla_protocol::error_code::ErrorCode;
+use ottla_storage::log::tier::RetentionLimits;
+
+use super::pointers::Pointers;
+use crate::replication::partition::{Isolation, Partition, ReadRequest, Reader};
+
+pub(super) struct Led<'a> {
+    pub partition: &'a Arc<Partition>,
+    pub leader_epoch: i32,
+    pub pointers: &'a Pointers,
+    /// Of both tiers together.
+    pub retention: RetentionLimits,
+}
+
+impl LedLog for Led<'_> {
+    fn state(&self) -> Option<LocalLog> {
+        let state = self.partition.local_log();
+        (self.partition.leadership() == Some(self.leader_epoch)).then_some(state)
+    }
+
+    fn epochs(&self) -> Vec<EpochStart> {
+        self.partition.leader_epochs()
+    }
+
+    fn pointer(&self) -> Option<Arc<RemoteLog>> {
+        let key = self.partition.key();
+        self.pointers.image.load().remote.log(key.topic_id, key.partition).cloned()
+    }
+
+    fn bytes_from(&self, offset: i64) -> u64 {
+        let offsets = self.partition.figures().offsets;
+        let offset = offset.max(offsets.start);
+        match self.retention.max_bytes {
+            // Retention must not count a whole segment of which the bucket has a part.
+            Some(_) => tasks::block_in_place(|| self.partition.local_bytes_from(offset)),
+            None => self.partition.bytes_between(offset, offsets.end),
+        }
+    }
+
+    fn retained_from(&self) -> i64 {
+        tasks::block_in_place(|| self.partition.start_within(self.retention))
+    }
+
+    fn read(&self, offset: i64, end_offset: i64, max_bytes: usize) -> Call<'_, Chunk> {
+        Box::pin(async move {
+            let request =
+                ReadRequest::new(Reader::Consumer(Isolation::ReadCommitted), offset, max_bytes);
+            let read = self.partition.read(ReadRequest { end_offset, ..request }).await;
+            // A follower's log may be cut.
+            if self.partition.leadership() != Some(self.leader_epoch) {
+                return Err(BucketError::Outdated);
+            }
+            let read = read.map_err(|refused| match refused.code {
+                ErrorCode::OffsetOutOfRange => BucketError::Outdated,
+                code => BucketError::Unavailable(format!("cannot read the log: {code:?}")),
+            })?;
+            let (batches, next_offset) = (read.bytes(), read.next_offset);
+            Ok(Chunk { batches, next_offset, aborted: read.aborted.unwrap_or_default() })
+        })
+    }
+
+    fn commit(&self, known: Option<Arc<RemoteLog>>, next: RemoteLog) -> Call<'_, ()> {
+        Box::pin(async move {
+            let next = |now: Option<&Arc<RemoteLog>>| (now == known.as_ref()).then(|| next.clone());
+            self.pointers.write(self.partition, self.leader_epoch, &next).await
+        })
+    }
+
+    fn confirm(&self) -> Call<'_, ()> {
+        Box::pin(self.pointers.confirm(self.partition, self.leader_epoch))
+    }
+}

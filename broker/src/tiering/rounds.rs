@@ -1,0 +1,332 @@
+//! Looks at all partitions every second, and starts a task for each that has work: a full object to
+//! upload or, every `remote.log.manager.task.interval.ms`, retention and eviction.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_bucket::archiver::{Archiver, LedLog as _, Round};
+use ottla_bucket::error::BucketError;
+use ottla_bucket::names::PartitionKey;
+use ottla_bucket::rules::Policy;
+use ottla_common::clock::{monotonic_ms, wall_time_ms};
+use ottla_common::shutdown::Shutdown;
+use ottla_common::tasks;
+use ottla_common::types::TopicPartition;
+use ottla_storage::log::tier::RetentionLimits;
+use tokio::sync::{Mutex, Semaphore};
+use tracing::warn;
+
+use super::download;
+use super::led::Led;
+use super::service::{Service, spawn_until_stopped};
+use crate::replication::partition::Partition;
+
+const TICK_MAX_MS: u64 = 1000;
+/// Partitions that use the bucket at once.
+const BUSY_MAX: usize = 32;
+/// Each holds some tens of MiB.
+const DOWNLOADS_MAX: usize = 4;
+
+/// The work of one replica. A task holds a lock for as long as it runs.
+struct Job {
+    partition: Arc<Partition>,
+    archiving: Arc<Mutex<Archiving>>,
+    downloading: Arc<Mutex<()>>,
+    /// Why the last upload or eviction has failed, and the last download.
+    failures: parking_lot::Mutex<[Option<BucketError>; 2]>,
+}
+
+#[derive(Default)]
+struct Archiving {
+    archiver: Option<Archiver>,
+    due_at_ms: u64,
+    /// The leader epoch of the last round, if this broker led.
+    led_in: Option<i32>,
+}
+
+pub(super) async fn run(service: Arc<Service>, background: Shutdown) {
+    let tick = Duration::from_millis(service.config.task_interval_ms.min(TICK_MAX_MS));
+    let (busy, downloads) =
+        (Arc::new(Semaphore::new(BUSY_MAX)), Arc::new(Semaphore::new(DOWNLOADS_MAX)));
+    let mut jobs: HashMap<PartitionKey, Arc<Job>> = HashMap::new();
+    loop {
+        tokio::time::sleep(tick).await;
+        let effective = service.dynamic.at(&service.pointers.image.load());
+        let rates = &effective.config.bucket;
+        service.bucket.set_rates(rates.copy_bytes_per_second_max, rates.fetch_bytes_per_second_max);
+        service.remote.set_timeout(Duration::from_millis(rates.list_offsets_timeout_ms));
+        let mut known = std::mem::take(&mut jobs);
+        for partition in service.replicas.all() {
+            let job = known.remove(&partition.key());
+            let job = job.filter(|job| Arc::ptr_eq(&job.partition, &partition));
+            jobs.insert(partition.key(), job.unwrap_or_else(|| Job::new(partition)));
+        }
+        for job in jobs.values() {
+            if let Some(offset) = job.partition.take_requested_start() {
+                let (pointers, partition) = (service.pointers.clone(), job.partition.clone());
+                // Whoever has asked repeats the request.
+                let moving = async move { _ = pointers.move_start(&partition, offset).await };
+                spawn_until_stopped(&background, moving);
+            }
+            if service.ownership().is_some() {
+                job.start_archiving(&service, &busy, &background);
+                job.start_download(&service, &downloads, &background);
+            }
+        }
+        settle_starts(&service, jobs.values().map(|job| &job.partition).cloned().collect()).await;
+        report(&service, &jobs);
+    }
+}
+
+/// Applies to the logs what has become of their pointers.
+async fn settle_starts(service: &Service, mut all: Vec<Arc<Partition>>) {
+    all.retain(|it| {
+        !it.is_stalled() && (it.has_become_whole() || (it.has_deleted_records() && it.is_leader()))
+    });
+    if all.is_empty() {
+        return;
+    }
+    let logs = service.replicas.logs().clone();
+    let settle = move || {
+        let (whole, others): (Vec<_>, Vec<_>) = all.iter().partition(|it| it.has_become_whole());
+        if !whole.is_empty() {
+            // An older inventory would make a restart take downloaded records for deleted ones.
+            logs.checkpoint();
+        }
+        let marked = whole.into_iter().map(|it| (it, it.mark_whole()));
+        for (partition, result) in
+            marked.chain(others.into_iter().map(|it| (it, it.drop_deleted_records())))
+        {
+            if let Some(error) = result.err().filter(|error| !error.is_disk_full()) {
+                let partition = partition.topic_partition();
+                warn!(%partition, %error, "cannot move the log's start");
+            }
+        }
+    };
+    // A panic has been reported.
+    let _ = tasks::spawn_blocking(settle).await;
+}
+
+fn report(service: &Service, jobs: &HashMap<PartitionKey, Arc<Job>>) {
+    for (place, work, verb) in [(0, "uploads", "upload or evict"), (1, "downloads", "download")] {
+        let failure = |job: &'_ Arc<Job>| {
+            Some((job.partition.topic_partition().clone(), job.failures.lock()[place].clone()?))
+        };
+        let failed: BTreeMap<TopicPartition, BucketError> =
+            jobs.values().filter_map(failure).collect();
+        let sentence = failed.first_key_value().map(|(name, error)| match failed.len() - 1 {
+            0 => format!("cannot {verb} {name}: {error}"),
+            more => format!("cannot {verb} {name} and {more} more: {error}"),
+        });
+        service.note(work, sentence);
+    }
+    service.note("reads", service.remote.recent_failure());
+    let image = service.pointers.image.load();
+    let lacking = image.remote.brokers_without.first().map(|broker| {
+        format!(
+            "broker {broker} has no bucket: no records are evicted, and the backup lacks its \
+             partitions"
+        )
+    });
+    service.note("brokers", lacking);
+}
+
+impl Job {
+    fn new(partition: Arc<Partition>) -> Arc<Self> {
+        let (archiving, downloading, failures) = Default::default();
+        Arc::new(Self { partition, archiving, downloading, failures })
+    }
+
+    fn note(&self, place: usize, result: Result<(), BucketError>) {
+        self.failures.lock()[place] = result.err().filter(|error| *error != BucketError::Outdated);
+    }
+
+    fn start_archiving(
+        self: &Arc<Self>,
+        service: &Arc<Service>,
+        busy: &Arc<Semaphore>,
+        background: &Shutdown,
+    ) {
+        let Ok(mut archiving) = self.archiving.clone().try_lock_owned() else { return };
+        let (partition, now_ms) = (&self.partition, monotonic_ms());
+        let (leadership, pointer) = (partition.leadership(), partition.pointer());
+        if archiving.led_in != leadership {
+            *archiving = Archiving { led_in: leadership, ..Archiving::default() };
+            self.note(0, Ok(()));
+        }
+        let is_due = now_ms >= archiving.due_at_ms;
+        let is_full = || {
+            let uploaded = pointer.as_ref().map_or(0, |pointer| pointer.end_offset);
+            service.uploads(partition)
+                && partition.bytes_between(uploaded, i64::MAX) >= service.config.object_bytes
+        };
+        let leads = leadership.is_some()
+            && (service.uploads(partition) || pointer.is_some() || partition.starts_in_bucket());
+        let has_work = match is_due {
+            true => leads || partition.tiering().is_enabled,
+            false => leads && is_full(),
+        };
+        if !has_work || partition.is_stalled() {
+            return;
+        }
+        let (job, service, busy) = (self.clone(), service.clone(), busy.clone());
+        spawn_until_stopped(background, async move {
+            let (mut is_due, mut result) = (is_due, Ok(()));
+            loop {
+                // Once for each step, so that a backlog lets other partitions through.
+                let _slot = busy.acquire().await;
+                let mut step = Ok(false);
+                if let Some(leader_epoch) = leadership.filter(|_| leads) {
+                    step = job.archive(&service, &mut archiving, leader_epoch, is_due).await;
+                }
+                if is_due {
+                    archiving.due_at_ms = monotonic_ms() + service.config.task_interval_ms;
+                    result = job.evict(&service).await;
+                }
+                if step != Ok(true) {
+                    // What has failed is tried again soon.
+                    if step.is_err() {
+                        archiving.due_at_ms =
+                            archiving.due_at_ms.min(monotonic_ms() + 5 * TICK_MAX_MS);
+                    }
+                    return job.note(0, step.and(result));
+                }
+                is_due = true;
+            }
+        });
+    }
+
+    fn may_delete(&self, service: &Service) -> bool {
+        !service.pointers.image.load().flaws.affect(&self.partition.topic_partition().topic)
+    }
+
+    fn limits(service: &Service, retention_ms: i64, retention_bytes: i64) -> RetentionLimits {
+        let by_age = retention_ms >= 0 && service.replicas.logs().clock().is_trusted();
+        RetentionLimits {
+            max_age_ms: by_age.then_some(retention_ms),
+            max_bytes: u64::try_from(retention_bytes).ok(),
+        }
+    }
+
+    /// These hold with an empty `cleanup.policy` too, since an eviction deletes no record.
+    fn local_limits(&self, service: &Service) -> RetentionLimits {
+        let tiering = self.partition.tiering();
+        match self.partition.figures().dir.space().is_short() {
+            // Evicting early is better than refusing records.
+            true => RetentionLimits { max_age_ms: None, max_bytes: Some(0) },
+            false => {
+                Self::limits(service, tiering.local_retention_ms, tiering.local_retention_bytes)
+            }
+        }
+    }
+
+    async fn archive(
+        &self,
+        service: &Service,
+        archiving: &mut Archiving,
+        leader_epoch: i32,
+        is_due: bool,
+    ) -> Result<bool, BucketError> {
+        let (partition, ownership) =
+            (&self.partition, service.ownership().ok_or(BucketError::Outdated)?);
+        let (config, tiering) = (partition.log_config(), partition.tiering());
+        let retention = match config.cleanup_delete {
+            true => Self::limits(service, config.retention_ms, config.retention_bytes),
+            false => RetentionLimits { max_age_ms: None, max_bytes: None },
+        };
+        let led = Led { partition, leader_epoch, pointers: &service.pointers, retention };
+        let policy = Policy {
+            is_tiered: tiering.is_enabled,
+            uploads: service.uploads(partition),
+            deletes_on_disable: tiering.deletes_on_disable && !tiering.downloads_on_disable,
+            may_delete: self.may_delete(service),
+            retention_ms: retention.max_age_ms,
+            retention_bytes: retention.max_bytes,
+            delete_retention_ms: config.delete_retention_ms,
+            object_bytes: service.config.object_bytes,
+            object_ms: service.config.object_ms,
+            delete_delay_ms: service.config.delete_delay_ms,
+        };
+        let mut awaited_offset = 0;
+        if policy.uploads {
+            partition.flush_committed();
+        }
+        if is_due && tiering.is_enabled {
+            let expired =
+                tasks::block_in_place(|| partition.start_within(self.local_limits(service)));
+            let stable_end = led.state().map_or(0, |state| state.stable_end);
+            let ends = [expired, partition.active_base_offset()].into_iter();
+            awaited_offset = ends.filter(|end| *end <= stable_end).max().unwrap_or(0);
+        }
+        let (wall_ms, owned_at_ms) = (wall_time_ms(), ownership.checked_at_ms);
+        let round = Round {
+            policy,
+            is_due,
+            awaited_offset,
+            wall_ms,
+            monotonic_ms: monotonic_ms(),
+            owned_at_ms,
+        };
+        let archiver = archiving.archiver.get_or_insert_with(|| {
+            let (bucket, slots) = (service.bucket.clone(), service.upload_slots.clone());
+            Archiver::new(bucket, slots, partition.key(), fastrand::u64(..))
+        });
+        let has_more = archiver.round(&led, round).await?;
+        let Some(committed) = archiver.committed() else { return Ok(has_more) };
+        partition.note_manifest(committed);
+        match partition.first_lost_offset(committed.manifest.end_offset).filter(|_| policy.uploads)
+        {
+            None => Ok(has_more),
+            Some(offset) => Err(BucketError::Refused(format!(
+                "the log has lost records at offset {offset}. Uploads continue when a replica with \
+                 them leads, or when they are deleted (\"ottla topics trim\")"
+            ))),
+        }
+    }
+
+    /// Leaders and followers alike, each by the manifest that it finds in its own bucket.
+    async fn evict(&self, service: &Service) -> Result<(), BucketError> {
+        let (partition, limits) = (self.partition.clone(), self.local_limits(service));
+        let local_start = partition.figures().offsets.start;
+        let may_evict = partition.tiering().is_enabled
+            && partition.pointer().is_some_and(|it| it.is_tiered && it.end_offset > local_start)
+            && !partition.log_config().cleanup_compact
+            && self.may_delete(service)
+            && service.ownership().is_some()
+            && service.pointers.image.load().remote.brokers_without.is_empty();
+        if !may_evict || tasks::block_in_place(|| partition.start_within(limits)) <= local_start {
+            return Ok(());
+        }
+        let manifest = partition.manifest().await?;
+        let evicted = tasks::spawn_blocking(move || partition.evict(&manifest, limits)).await;
+        let evicted = evicted.map_err(|_| BucketError::Outdated)?;
+        evicted.map(drop).map_err(|error| BucketError::Unavailable(error.to_string()))
+    }
+
+    fn start_download(
+        self: &Arc<Self>,
+        service: &Service,
+        slots: &Arc<Semaphore>,
+        background: &Shutdown,
+    ) {
+        // While the configs are in doubt, the topic may well be tiered.
+        if !download::is_wanted(&self.partition) || !self.may_delete(service) {
+            return self.note(1, Ok(()));
+        }
+        let Ok(downloading) = self.downloading.clone().try_lock_owned() else { return };
+        let (job, slots) = (self.clone(), slots.clone());
+        spawn_until_stopped(background, async move {
+            let _downloading = downloading;
+            loop {
+                let _slot = slots.acquire().await;
+                let step = download::step(&job.partition).await;
+                let has_more = step == Ok(true);
+                job.note(1, step.map(drop));
+                if !has_more {
+                    return;
+                }
+            }
+        });
+    }
+}

@@ -1,0 +1,220 @@
+//! What a log does for tiered storage. It knows nothing of the bucket: its start is the *local*
+//! start, and the file `evicted` says that the records before it were not deleted. So recovery, the
+//! journal and the inventory treat an eviction like retention.
+
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use ottla_protocol::record_batch::{RecordBatch, batches};
+
+use super::Log;
+use super::folder::LogFolder;
+use super::producers::entry::{Known, ProducerEntry, RestoredProducer};
+use super::producers::marker::find_marker;
+use super::producers::{ProducerBatch, ProducerState, Producers, snapshot};
+pub use super::writer::RetentionLimits;
+use crate::error::StorageError;
+use crate::formats::leader_epochs::{EpochEntry, LeaderEpochs};
+use crate::segment::{CLEANED_SUFFIX, SEGMENT_SUFFIXES, Segment, segment_file};
+
+pub const EVICTED_FILE: &str = "evicted";
+
+/// A file that cannot be examined counts as present: that keeps records.
+pub(super) fn is_marked(folder: &LogFolder) -> bool {
+    folder.file_system().is_file(&folder.path().join(EVICTED_FILE)).unwrap_or(true)
+}
+
+/// The producers as of an offset, for a log that starts there.
+#[derive(Clone, Debug, Default)]
+pub struct ProducerSeed(Producers);
+
+impl ProducerSeed {
+    /// `None` if the bytes are no producer snapshot.
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        snapshot::decode(bytes).ok().map(Self)
+    }
+
+    pub fn encode(&self) -> Vec<u8> {
+        snapshot::encode(&self.0)
+    }
+
+    /// Adds a producer of which only its open transaction is known.
+    pub fn add_open(&mut self, producer_id: i64, producer_epoch: i16, first_offset: i64) {
+        let restored = RestoredProducer {
+            producer_epoch,
+            coordinator_epoch: -1,
+            last_timestamp: -1,
+            current_txn_first_offset: Some(first_offset),
+            last_batch: None,
+            unknown_before: Known::No,
+        };
+        self.0.insert(producer_id, ProducerEntry::restored(restored));
+    }
+}
+
+/// Records from the bucket that end where a log starts.
+#[derive(Debug)]
+pub struct EarlierRecords {
+    pub base_offset: i64,
+    pub end_offset: i64,
+    /// Whole batches. The first may begin before `base_offset`.
+    pub batches: Bytes,
+    /// Must have the aborted transactions that are open at the first batch.
+    pub producers: ProducerSeed,
+}
+
+impl Log {
+    /// Whether records before the log's start may be in the bucket.
+    pub fn is_evicted(&self) -> bool {
+        self.is_evicted.load(Ordering::Acquire)
+    }
+
+    /// On disk when this returns.
+    pub fn set_evicted(&self, is_evicted: bool) -> Result<(), StorageError> {
+        if self.is_evicted() == is_evicted {
+            return Ok(());
+        }
+        // A restart must not find an old start without the mark.
+        self.write_start()?;
+        let _writer = self.writer()?;
+        let (file_system, path) = (self.folder.file_system(), self.folder().join(EVICTED_FILE));
+        // Empty, so that a full disk can be relieved.
+        let changed =
+            if is_evicted { file_system.open(&path).map(drop) } else { file_system.remove(&path) };
+        let changed = changed.and_then(|()| file_system.sync_folder(self.folder()));
+        changed.map_err(|error| self.folder.failed(StorageError::io("write", &path)(error)))?;
+        self.is_evicted.store(is_evicted, Ordering::Release);
+        Ok(())
+    }
+
+    /// Where the log would start without the segments that are beyond these limits.
+    pub fn start_within(&self, limits: RetentionLimits, now_ms: i64) -> i64 {
+        self.writer.lock().start_within(limits, now_ms)
+    }
+
+    /// Where the active segment begins.
+    pub fn active_base_offset(&self) -> i64 {
+        self.segments.active().base_offset()
+    }
+
+    pub fn leader_epochs(&self) -> Vec<EpochEntry> {
+        self.epochs.epochs().entries().to_vec()
+    }
+
+    /// Removes the segments that are beyond these limits, and that the bucket has. Returns how
+    /// many.
+    pub fn evict(
+        &self,
+        limits: RetentionLimits,
+        remote_end_offset: i64,
+        now_ms: i64,
+    ) -> Result<usize, StorageError> {
+        if self.writer()?.evictable(limits, remote_end_offset, now_ms) == 0 {
+            return Ok(0);
+        }
+        self.set_evicted(true)?;
+        // Journal replay skips what lies before the recovery point, which follows the start.
+        if self.offsets().synced < remote_end_offset {
+            self.flush()?;
+        }
+        self.writer()?.evict(limits, remote_end_offset, &self.config(), now_ms)
+    }
+
+    /// The log's start with the producers there, as far as a snapshot has them.
+    pub fn start_with_producers(&self) -> Result<(i64, ProducerSeed), StorageError> {
+        let _writer = self.writer()?;
+        let start = self.log_start_offset();
+        let read = snapshot::read(self.folder.file_system(), self.folder(), start)?;
+        Ok((start, ProducerSeed(read.unwrap_or_default())))
+    }
+
+    /// Drops all records, and continues behind those that the bucket has before `offset`.
+    /// `last_epoch` is the leader epoch of the last of those, or -1.
+    pub fn continue_at(
+        &self,
+        offset: i64,
+        last_epoch: i32,
+        producers: ProducerSeed,
+    ) -> Result<(), StorageError> {
+        self.set_evicted(true)?;
+        {
+            let mut writer = self.writer()?;
+            writer.reset(offset)?;
+            self.missing.lock().clear();
+            self.epochs.assign(last_epoch, offset);
+            if producers.0.entries().is_empty() {
+                return Ok(());
+            }
+            let seeded = writer.producers().seed(offset, producers.0);
+            seeded.map_err(|error| self.folder.failed(error))?;
+        }
+        // No batch could rebuild this snapshot.
+        self.sync_snapshot(offset).map_err(|error| self.folder.failed(error))
+    }
+
+    fn sync_snapshot(&self, offset: i64) -> Result<(), StorageError> {
+        let (file_system, path) =
+            (self.folder.file_system(), snapshot::snapshot_file(self.folder(), offset));
+        let synced = file_system.open(&path).and_then(|file| file.sync_data());
+        let synced = synced.and_then(|()| file_system.sync_folder(self.folder()));
+        synced.map_err(StorageError::io("flush", &path))
+    }
+
+    /// Puts records before the log's start, as a segment of their own. Returns `false` if the log
+    /// does not start at their end any more. The offsets must span less than 2^31.
+    ///
+    /// The segment counts once the lower start is on disk. Until then, a crash leaves temporary
+    /// files or a complete segment before the start, which retention removes.
+    pub fn prepend(&self, records: EarlierRecords, now_ms: i64) -> Result<bool, StorageError> {
+        let corrupt = |what: String| StorageError::Corrupt { path: self.folder().into(), what };
+        let all = batches(records.batches.clone()).collect::<Result<Vec<_>, _>>();
+        let all = all.map_err(|error| corrupt(error.to_string()))?;
+        let first = all.first().map_or(i64::MAX, |batch| batch.header.base_offset);
+        let base = first.min(records.base_offset);
+        let prepended = self.write_earlier(base, &all, &records.producers, now_ms).and_then(|()| {
+            let mut epochs = LeaderEpochs::default();
+            for RecordBatch { header, .. } in &all {
+                epochs.assign(header.partition_leader_epoch, header.base_offset);
+            }
+            let (offsets, seed) = (records.base_offset..records.end_offset, &records.producers.0);
+            self.writer()?.prepend(base, offsets, &epochs, seed, now_ms)
+        });
+        for suffix in SEGMENT_SUFFIXES {
+            let path = segment_file(self.folder(), base, &format!("{suffix}{CLEANED_SUFFIX}"));
+            // Recovery removes what is left.
+            let _ = self.folder.file_system().remove(&path);
+        }
+        prepended
+    }
+
+    fn write_earlier(
+        &self,
+        base: i64,
+        all: &[RecordBatch],
+        producers: &ProducerSeed,
+        now_ms: i64,
+    ) -> Result<(), StorageError> {
+        self.folder.check_usable()?;
+        let created =
+            Segment::create_cleaned(self.folder.file_system(), self.folder(), base, now_ms);
+        let segment = created.map_err(StorageError::io("create a segment in", self.folder()))?;
+        let mut state = ProducerState::new(producers.0.clone());
+        let interval = self.config().index_interval_bytes;
+        for batch in all {
+            let mut buffers = [std::io::IoSlice::new(&batch.bytes)];
+            let appended = segment.append(&[batch.header], &mut buffers, interval);
+            appended.map_err(|failure| segment.error("append to")(failure.source))?;
+            let marker = find_marker(batch).map_err(|error| StorageError::Corrupt {
+                path: self.folder().into(),
+                what: error.to_string(),
+            })?;
+            let (header, marker) = (&batch.header, marker.as_ref());
+            let aborted = state.append(ProducerBatch { header, marker, transaction_version: 0 });
+            if let Some(entry) = aborted {
+                segment.append_aborted(entry).map_err(segment.error("index"))?;
+            }
+        }
+        let synced = segment.seal().and_then(|()| segment.sync_data());
+        synced.and_then(|()| segment.sync_indexes()).map_err(segment.error("flush"))
+    }
+}

@@ -1,0 +1,143 @@
+//! Hides secrets in the configs of connectors, and wherever a worker repeats them. Plugins name
+//! their keys as they like, so a value is shown only if its key is known to be harmless. Pure.
+
+mod scrub;
+#[cfg(test)]
+mod tests;
+
+use super::Config;
+pub(super) use scrub::Secrets;
+
+/// Stands for what is not shown. Kafka uses the same word.
+pub const HIDDEN: &str = "[hidden]";
+
+/// A key that contains one of these is secret, however it ends.
+const SECRET_WORDS: &str = "pass pwd secret token credential jaas auth private signature";
+
+/// The last words of keys whose values are shown.
+const HARMLESS_WORDS: &str = "blacklist bucket bytes class collection column columns converter \
+    count database dataset db dbname dialect dir enable enabled encoding exclude factor field \
+    fields file format host hostname hosts include index interval level list locale location max \
+    mechanism method min mode ms name namespace partitions pattern policy port predicate \
+    predicates prefix project protocol records regex region renames replacement reset retries \
+    rows schema seconds servers size strategy table tables timeout timezone tolerance topic topics \
+    transforms type user username version whitelist";
+
+/// An ID of another kind may be half of a login.
+const HARMLESS_IDS: [&str; 3] = ["group.id", "client.id", "server.id"];
+
+/// The last words of keys whose values are shown as far as they name a server.
+const ADDRESS_WORDS: &str = "address addresses endpoint endpoints uri uris url urls";
+
+/// A longer number may be a PIN.
+const HARMLESS_DIGITS_MAX: usize = 3;
+
+/// A secret of this length is also looked for in the values of harmless keys.
+const REPEATED_BYTES_MIN: usize = 6;
+
+fn has_secret_word(key: &str) -> bool {
+    let key = key.to_ascii_lowercase();
+    SECRET_WORDS.split(' ').any(|word| key.contains(word))
+}
+
+fn is_boolean(value: &str) -> bool {
+    value.eq_ignore_ascii_case("true") || value.eq_ignore_ascii_case("false")
+}
+
+/// Such as `${file:/etc/secrets:password}`, which says only where the secret is.
+fn is_variable(value: &str) -> bool {
+    let inner = value.strip_prefix("${").and_then(|rest| rest.strip_suffix('}'));
+    inner.is_some_and(|it| it.contains(':') && !it.contains(":-") && !it.contains(['}', '=']))
+}
+
+pub(super) fn shown_config(config: &Config) -> Config {
+    // A password that is a plain word may equal a host or a user by chance, which a gap would tell.
+    let is_distinct =
+        |value: &str| value.len() >= REPEATED_BYTES_MIN && !value.chars().all(char::is_alphabetic);
+    let secrets = config.iter().filter(|(key, _)| has_secret_word(key)).map(|(_, it)| it.trim());
+    let secrets: Vec<&str> = secrets.filter(|it| is_distinct(it) && !is_variable(it)).collect();
+    let entry = |(key, value): (&String, &String)| {
+        let shown = shown_value(key, value);
+        let repeats = key != "name" && secrets.iter().any(|secret| shown.contains(secret));
+        (key.clone(), if repeats { HIDDEN.to_owned() } else { shown })
+    };
+    config.iter().map(entry).collect()
+}
+
+fn shown_value(key: &str, value: &str) -> String {
+    let plain = value.trim();
+    if key == "name" || plain.is_empty() || is_boolean(plain) || is_variable(plain) {
+        return value.to_owned();
+    }
+    let last = key.rsplit(['.', '_', '-']).next().unwrap_or_default().to_ascii_lowercase();
+    let is_among = |words: &str| words.split(' ').any(|word| word == last);
+    let is_harmless = is_among(HARMLESS_WORDS) || HARMLESS_IDS.iter().any(|it| key.ends_with(it));
+    let is_url = plain.contains("://") || plain.starts_with("jdbc:");
+    let is_small = plain.len() <= HARMLESS_DIGITS_MAX && plain.parse::<i16>().is_ok();
+    match () {
+        () if has_secret_word(key) => HIDDEN.to_owned(),
+        () if is_among(ADDRESS_WORDS) || (is_harmless && is_url) => shown_address(plain),
+        () if is_small || (is_harmless && !plain.contains(['=', '@', '"', ';', '\n'])) => {
+            value.to_owned()
+        }
+        () => HIDDEN.to_owned(),
+    }
+}
+
+/// Whether this is `HOST[:PORT],…`.
+fn is_host_list(text: &str) -> bool {
+    text.split(',').all(|address| {
+        let (host, port) = match address.trim().rsplit_once(':') {
+            Some((host, port)) if !port.ends_with(']') => (host, port),
+            _ => (address.trim(), "0"),
+        };
+        let is_name = host.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c));
+        let is_ipv6 = host.starts_with('[')
+            && host.chars().all(|c| c.is_ascii_hexdigit() || "[:]".contains(c));
+        (is_name || is_ipv6) && port.parse::<u16>().is_ok()
+    })
+}
+
+/// Keeps the scheme, the hosts and the name of a database. Drivers have too many ways to write a
+/// password into the rest, and the path of a web hook is its secret.
+fn shown_address(url: &str) -> String {
+    let urls = url.split(',').map(str::trim);
+    if url.contains(',') && urls.clone().all(|it| it.starts_with("http") && it.contains("://")) {
+        return urls.map(shown_address).collect::<Vec<_>>().join(",");
+    }
+    let Some((scheme, rest)) = url.split_once("://") else {
+        return if is_host_list(url) && url.contains(':') { url } else { HIDDEN }.to_owned();
+    };
+    if !scheme.chars().all(|c| c.is_ascii_alphanumeric() || "+-_:".contains(c)) {
+        return HIDDEN.to_owned();
+    }
+    let (login, rest) = match rest.rsplit_once('@') {
+        // The `@` may as well be in a parameter, with the rest of a password after it.
+        Some((before, _)) if before.contains(['?', ';', '=', '#', '/']) => {
+            return format!("{scheme}://{HIDDEN}");
+        }
+        Some((_, after)) => (format!("{HIDDEN}@"), after),
+        None => (String::new(), rest),
+    };
+    let (hosts, rest) = rest.split_at(rest.find(['/', '?', ';']).unwrap_or(rest.len()));
+    if !is_host_list(hosts) {
+        return format!("{scheme}://{HIDDEN}");
+    }
+    let (path, parameters) = rest.split_at(rest.find(['?', ';']).unwrap_or(rest.len()));
+    let is_name = path.chars().skip(1).all(|c| c.is_ascii_alphanumeric() || "-._".contains(c));
+    let is_web = scheme.to_ascii_lowercase().starts_with("http") || scheme.starts_with("ws");
+    let tail = match parameters.chars().next() {
+        _ if path.len() > 1 && (is_web || !is_name) => format!("/{HIDDEN}"),
+        Some(separator) => format!("{path}{separator}{HIDDEN}"),
+        None => path.to_owned(),
+    };
+    format!("{scheme}://{login}{hosts}{tail}")
+}
+
+/// Cut only what is scrubbed: the start of a secret would not be recognized.
+pub(super) fn cut(text: &str, characters_max: usize) -> String {
+    match text.char_indices().nth(characters_max) {
+        Some((end, _)) => format!("{}…", text.split_at(end).0),
+        None => text.to_owned(),
+    }
+}

@@ -1,0 +1,192 @@
+//! Carries requests to the workers of one Connect cluster. A change is sent again only if it is
+//! certain that it was not made.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use ottla_client::cluster::Backoff;
+use ottla_common::http::Method;
+use ottla_common::http_client::{HttpAnswer, HttpClient};
+use ottla_common::text::{printable, with_causes};
+use ottla_common::tls::ConnectorOptions;
+use serde_json::Value;
+use tokio::time::{sleep, timeout};
+
+use super::ConnectError;
+use super::secrets::{Secrets, cut};
+use crate::registry::{Login, Server, server};
+
+/// Room for thousands of connectors with their configs and stack traces.
+const BODY_SIZE_MAX: usize = 32 << 20;
+const READ_TIMEOUT: Duration = Duration::from_secs(15);
+/// A worker gives up after 90 seconds, and says why.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(100);
+/// While the workers rebalance. The pauses add up to about ten seconds.
+const RETRIES: usize = 12;
+const MESSAGE_CHARACTERS_MAX: usize = 1_500;
+
+#[derive(Debug)]
+pub(super) struct Transport {
+    http: HttpClient,
+    /// Never empty.
+    workers: Vec<Server>,
+    /// The worker that has answered last.
+    current: AtomicUsize,
+}
+
+struct NoAnswer {
+    reason: String,
+    may_have_arrived: bool,
+}
+
+/// Refuses a port that is no number: it is the start of a password with a comma.
+fn worker(url: &str, login: &Login) -> Option<Server> {
+    let worker = server(url.trim(), login).ok()?;
+    let authority = worker.url.split('/').nth(2)?;
+    let port = authority.rsplit(']').next()?.split_once(':').map_or("80", |(_, port)| port);
+    port.parse::<u16>().is_ok().then_some(worker)
+}
+
+impl Transport {
+    pub(super) fn new(
+        urls: &str,
+        login: &Login,
+        tls: ConnectorOptions,
+    ) -> Result<Self, ConnectError> {
+        let workers: Option<_> = urls.split(',').map(|url| worker(url, login)).collect();
+        Ok(Self {
+            http: HttpClient::new(tls, BODY_SIZE_MAX),
+            workers: workers.ok_or(ConnectError::InvalidUrl)?,
+            current: AtomicUsize::new(0),
+        })
+    }
+
+    pub(super) fn url(&self) -> &str {
+        self.workers.get(self.current.load(Ordering::Relaxed)).map_or("", |worker| &worker.url)
+    }
+
+    /// Returns a successful response. Tries each worker that cannot be reached once. `secrets` are
+    /// those that an error may repeat.
+    pub(super) async fn send(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<Value>,
+        secrets: &Secrets,
+    ) -> Result<HttpAnswer, ConnectError> {
+        let body = body.map(|body| Bytes::from(body.to_string())).unwrap_or_default();
+        let (mut backoff, mut retries, mut unreachable) = (Backoff::new(100, 1000), 0, 0);
+        let mut index = self.current.load(Ordering::Relaxed);
+        while let Some(worker) = self.workers.get(index) {
+            let url = worker.url.clone();
+            match self.exchange(worker, &method, path, &body).await {
+                Ok(answer) if is_rebalancing(&answer) && retries < RETRIES => {
+                    retries += 1;
+                    sleep(backoff.next(fastrand::f64())).await;
+                }
+                Ok(answer) => {
+                    self.current.store(index, Ordering::Relaxed);
+                    return match answer.status.is_success() {
+                        true => Ok(answer),
+                        false if method != Method::GET && has_given_up(&answer) => {
+                            let reason = refusal(&answer, &url, path, secrets).to_string();
+                            Err(ConnectError::OutcomeUnknown { url, reason })
+                        }
+                        false => Err(refusal(&answer, &url, path, secrets)),
+                    };
+                }
+                Err(NoAnswer { reason, may_have_arrived: true }) if method != Method::GET => {
+                    return Err(ConnectError::OutcomeUnknown { url, reason });
+                }
+                Err(_) if unreachable + 1 < self.workers.len() => {
+                    unreachable += 1;
+                    index = (index + 1) % self.workers.len();
+                }
+                Err(NoAnswer { reason, .. }) => {
+                    return Err(ConnectError::Unreachable { url, reason });
+                }
+            }
+        }
+        Err(ConnectError::InvalidUrl)
+    }
+
+    async fn exchange(
+        &self,
+        worker: &Server,
+        method: &Method,
+        path: &str,
+        body: &Bytes,
+    ) -> Result<HttpAnswer, NoAnswer> {
+        let authorization = worker.login.authorization().await;
+        let authorization =
+            authorization.map_err(|reason| NoAnswer { reason, may_have_arrived: false })?;
+        let mut headers = vec![("content-type", "application/json")];
+        headers.extend(authorization.as_deref().map(|value| ("authorization", value)));
+        let url = format!("{}{path}", worker.url);
+        let limit = if method == Method::GET { READ_TIMEOUT } else { CHANGE_TIMEOUT };
+        match timeout(limit, self.http.send(method.clone(), &url, &headers, body.clone())).await {
+            Ok(Ok(answer)) => Ok(answer),
+            // Only connecting fails with a bare I/O error.
+            Ok(Err(error)) => Err(NoAnswer {
+                may_have_arrived: !error.is::<std::io::Error>(),
+                reason: with_causes(&*error),
+            }),
+            Err(_) => Err(NoAnswer {
+                reason: format!("no answer within {} s", limit.as_secs()),
+                may_have_arrived: true,
+            }),
+        }
+    }
+}
+
+/// `None` if the error is not Connect's own, but that of its web server or of a proxy.
+fn message(answer: &HttpAnswer) -> Option<String> {
+    let error: Value = serde_json::from_slice(&answer.body).ok()?;
+    error.get("error_code")?;
+    Some(error.get("message")?.as_str()?.to_owned())
+}
+
+fn is_rebalancing(answer: &HttpAnswer) -> bool {
+    answer.status.as_u16() == 409 && message(answer).is_some_and(|it| !it.ends_with("exists"))
+}
+
+/// Whether a worker or a proxy has only stopped waiting. The change may still be made later.
+fn has_given_up(answer: &HttpAnswer) -> bool {
+    let words = ["Request timed out", "trying to forward", "to Kafka", "from Kafka"];
+    match answer.status.as_u16() {
+        500 => message(answer).is_some_and(|text| words.into_iter().any(|it| text.contains(it))),
+        status => status == 502 || status == 504,
+    }
+}
+
+fn refusal(answer: &HttpAnswer, url: &str, path: &str, secrets: &Secrets) -> ConnectError {
+    let status = answer.status.as_u16();
+    let message = match message(answer) {
+        Some(message) => {
+            let message = secrets.scrub(&message);
+            let lines = message.lines().filter(|line| !line.starts_with("You can also find"));
+            let line = lines.collect::<Vec<_>>().join("; ").replace(":; ", ": ");
+            printable(&cut(&line, MESSAGE_CHARACTERS_MAX)).into_owned()
+        }
+        None if status == 400 && path.starts_with("/connectors/") && path.contains('%') => {
+            return ConnectError::NameNotAddressable;
+        }
+        None => format!("{url} answers {}", answer.status),
+    };
+    ConnectError::Refused { status, message }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_part_of_a_password_is_taken_for_an_address() {
+        let new = |urls| Transport::new(urls, &Login::None, ConnectorOptions::default());
+        assert_eq!(new("me:hush@one:8083/, https://[::1]/base").unwrap().url(), "http://one:8083");
+        for urls in ["", "http://me:hu,sh@one:8083", "ftp://one", "http://one:8083,"] {
+            assert_eq!(new(urls).unwrap_err(), ConnectError::InvalidUrl, "{urls}");
+        }
+    }
+}

@@ -1,0 +1,23 @@
+//! The client's side of OpenID Connect, by which people log in: to the console with the code flow,
+//! and to the command line with the device flow. Either yields [`PersonTokens`], which a [`SignOn`]
+//! keeps fresh for logins to brokers.
+
+mod code_flow;
+mod config;
+mod device_flow;
+mod error;
+mod id_token;
+mod provider;
+mod sign_on;
+mod token_file;
+mod tokens;
+
+pub use code_flow::CodeRequest;
+pub use config::{ISSUER_KEY, OIDC_KEYS, OidcConfig, TOKEN_FILE_KEY};
+pub use device_flow::DeviceLogin;
+pub use error::OidcError;
+pub(crate) use error::error_code;
+pub use provider::IdentityProvider;
+pub use sign_on::SignOn;
+pub use token_file::TokenFile;
+pub use tokens::PersonTokens;

@@ -1,0 +1,181 @@
+//! Requests to an identity provider: discovery, its keys, and forms with the client's credentials.
+//! Errors distinguish an outage from a refusal.
+
+use std::time::Duration;
+
+use hyper::{Method, StatusCode};
+use serde_json::Value;
+use tokio::sync::OnceCell;
+use tokio::time::timeout;
+
+use super::config::OidcConfig;
+use super::error::{OidcError, error_code};
+use crate::http_client::{self, FetchError, HttpClient, basic_authorization, encode_segment};
+use crate::jwt::{KeySet, text};
+use crate::text::printable;
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
+const ANSWER_SIZE_MAX: usize = 1 << 20;
+const SHOWN_ISSUER_CHARS_MAX: usize = 200;
+
+#[derive(Debug)]
+pub struct IdentityProvider {
+    pub(super) config: OidcConfig,
+    /// Read at the first use, so that a console starts while its provider is down.
+    discovered: OnceCell<Discovered>,
+}
+
+/// The provider's description of itself (OpenID Connect Discovery).
+#[derive(Debug)]
+pub(super) struct Discovered {
+    pub authorization_url: String,
+    pub token_url: String,
+    keys_url: String,
+    pub device_url: Option<String>,
+    pub revocation_url: Option<String>,
+    end_session_url: Option<String>,
+    /// Whether each response through the browser names the issuer (RFC 9207).
+    pub names_issuer: bool,
+    /// Whether it lists methods of PKCE, and S256 is not among them.
+    pub lacks_s256: bool,
+    /// Whether it takes the client's secret only in the form.
+    wants_secret_in_form: bool,
+}
+
+impl IdentityProvider {
+    pub fn new(config: OidcConfig) -> Self {
+        Self { config, discovered: OnceCell::new() }
+    }
+
+    pub fn issuer(&self) -> &str {
+        &self.config.issuer
+    }
+
+    /// The page on which people end their session with the provider, if it is known to have one.
+    pub fn logout_url(&self) -> Option<String> {
+        let url = self.discovered.get()?.end_session_url.as_ref()?;
+        Some(with_query(url, &[("client_id", &self.config.client_id)]))
+    }
+
+    pub(super) async fn discover(&self) -> Result<&Discovered, OidcError> {
+        if let Some(discovered) = self.discovered.get() {
+            return Ok(discovered);
+        }
+        let base = self.issuer().trim_end_matches('/');
+        let url = format!("{base}/.well-known/openid-configuration");
+        let body = in_time(&url, http_client::get(&url, &self.config.tls)).await?;
+        let document = serde_json::from_slice::<Value>(&body).ok().filter(Value::is_object);
+        let document = document.ok_or_else(|| unavailable(&url, "the answer is not JSON"))?;
+        let discovered = Discovered::parse(&document, &self.config).map_err(OidcError::Invalid)?;
+        Ok(self.discovered.get_or_init(|| async { discovered }).await)
+    }
+
+    /// Not cached: ID tokens are rare and come only from the provider, and a key that it has
+    /// withdrawn then never counts.
+    pub(super) async fn keys(&self) -> Result<KeySet, OidcError> {
+        let url = &self.discover().await?.keys_url;
+        let body = in_time(url, http_client::get(url, &self.config.tls)).await?;
+        KeySet::parse(&body).map_err(|reason| unavailable(url, &reason))
+    }
+
+    /// Posts a form as the client. Returns the JSON of a success, or null if that has none. Follows
+    /// no redirect.
+    pub(super) async fn post(&self, url: &str, form: &[(&str, &str)]) -> Result<Value, OidcError> {
+        let OidcConfig { client_id, client_secret, tls, .. } = &self.config;
+        let mut form = form.to_vec();
+        let mut basic = None;
+        match client_secret {
+            Some(secret) if self.discover().await?.wants_secret_in_form => {
+                form.push(("client_secret", secret.expose()));
+            }
+            // RFC 6749, section 2.3.1: both are encoded first.
+            Some(secret) => {
+                let (id, secret) = (encode_segment(client_id), encode_segment(secret.expose()));
+                basic = Some(basic_authorization(&id, &secret));
+            }
+            None => {}
+        }
+        // Okta, for one, refuses an ID beside the header as a second set of credentials.
+        if basic.is_none() {
+            form.push(("client_id", client_id));
+        }
+        let mut headers = vec![("content-type", "application/x-www-form-urlencoded")];
+        headers.extend(basic.as_deref().map(|basic| ("authorization", basic)));
+        let client = HttpClient::new(tls.clone(), ANSWER_SIZE_MAX);
+        let sent = client.send(Method::POST, url, &headers, encoded(&form).into());
+        let answer = in_time(url, sent).await?;
+        let (status, json) = (answer.status, serde_json::from_slice(&answer.body));
+        let json: Value = json.unwrap_or_default();
+        let is_busy = matches!(status, StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_MANY_REQUESTS);
+        let is_decided = status.is_success() || status.is_client_error() && !is_busy;
+        match error_code(&json) {
+            Some(code) if is_decided => Err(OidcError::of_code(code)),
+            None if status.is_success() => Ok(json),
+            // Without OAuth's form of an error, even a 403 or 404 may be a proxy's.
+            _ => Err(unavailable(url, &format!("it answers {status}"))),
+        }
+    }
+}
+
+impl Discovered {
+    fn parse(document: &Value, config: &OidcConfig) -> Result<Self, String> {
+        let issuer = text(document, "issuer").unwrap_or_default();
+        if issuer != config.issuer {
+            let issuer: String = issuer.chars().take(SHOWN_ISSUER_CHARS_MAX).collect();
+            return Err(format!(
+                "the identity provider calls itself \"{}\", but oidc.issuer is \"{}\"",
+                printable(&issuer),
+                config.issuer
+            ));
+        }
+        let optional = |name: &str| match text(document, name) {
+            Some(url) if !config.allows_url(url) => {
+                Err(format!("the identity provider's {name} is not an https:// URL"))
+            }
+            url => Ok(url.map(str::to_owned)),
+        };
+        let required = |name: &str| {
+            optional(name)?.ok_or_else(|| format!("the identity provider names no {name}"))
+        };
+        let lists = |name: &str, item: &str| {
+            Some(document.get(name)?.as_array()?.iter().any(|listed| listed == item))
+        };
+        let takes = |method| lists("token_endpoint_auth_methods_supported", method) == Some(true);
+        let names_issuer = document.get("authorization_response_iss_parameter_supported");
+        Ok(Self {
+            authorization_url: required("authorization_endpoint")?,
+            token_url: required("token_endpoint")?,
+            keys_url: required("jwks_uri")?,
+            device_url: optional("device_authorization_endpoint")?,
+            revocation_url: optional("revocation_endpoint")?,
+            end_session_url: optional("end_session_endpoint")?,
+            names_issuer: names_issuer == Some(&Value::Bool(true)),
+            lacks_s256: lists("code_challenge_methods_supported", "S256") == Some(false),
+            wants_secret_in_form: takes("client_secret_post") && !takes("client_secret_basic"),
+        })
+    }
+}
+
+async fn in_time<T>(
+    url: &str,
+    request: impl Future<Output = Result<T, FetchError>>,
+) -> Result<T, OidcError> {
+    match timeout(REQUEST_TIMEOUT, request).await {
+        Ok(answer) => answer.map_err(|error| unavailable(url, &error.to_string())),
+        Err(_) => Err(unavailable(url, "no answer in time")),
+    }
+}
+
+pub(super) fn unavailable(url: &str, reason: &str) -> OidcError {
+    let (url, reason) = (http_client::shown_url(url), printable(reason));
+    OidcError::Unavailable(format!("the identity provider at {url} is unavailable: {reason}"))
+}
+
+fn encoded(pairs: &[(&str, &str)]) -> String {
+    form_urlencoded::Serializer::new(String::new()).extend_pairs(pairs).finish()
+}
+
+/// Keeps the query that an endpoint may have.
+pub(super) fn with_query(url: &str, pairs: &[(&str, &str)]) -> String {
+    format!("{url}{}{}", if url.contains('?') { '&' } else { '?' }, encoded(pairs))
+}

@@ -1,0 +1,201 @@
+//! `ottla bucket`: the state of tiered storage and the backup, checks of the bucket, and restores.
+//! All but `status` use the bucket and the coordinators as a broker does, with its settings.
+
+pub(crate) mod report;
+mod status;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, bail, ensure};
+use clap::{Args, Subcommand};
+use ottla_bucket::bucket::Bucket;
+use ottla_bucket::restore::cluster::{self, RestoreOptions};
+use ottla_bucket::restore::find_cluster;
+use ottla_bucket::restore::topic::{self, TopicRestore};
+use ottla_bucket::{owners, store, verify};
+use ottla_cli_records::waiting::announced;
+use ottla_common::coordination::client::Client;
+use ottla_metadata::config::broker::BrokerConfig;
+use serde_json::json;
+
+use crate::context::{Context, GlobalArguments};
+use crate::output::{Output, misuse, refuse};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum BucketCommand {
+    /// Show the age of the backup, and each topic's bytes on the disks and in the bucket.
+    Status,
+    /// Try the bucket with a broker's settings: write, read, list and delete a small object.
+    Check(Access),
+    /// Check that the bucket has every object that a read or a restore needs.
+    Verify {
+        #[command(flatten)]
+        access: Access,
+        /// Download all records, and compare their checksums.
+        #[arg(long)]
+        deep: bool,
+        /// Leave out the comparison with the coordinators, for a cluster that is gone.
+        #[arg(long)]
+        offline: bool,
+        /// The cluster to check, if several use the bucket.
+        #[arg(long, value_name = "ID", requires = "offline", allow_hyphen_values = true)]
+        cluster_id: Option<String>,
+    },
+    /// Bring a lost cluster back, into new coordinators. Start its brokers afterwards.
+    Restore {
+        #[command(flatten)]
+        access: Access,
+        /// Show what would come back, and write nothing. The cluster may be running.
+        #[arg(long)]
+        dry_run: bool,
+        /// Restore what is left if parts of the backup are damaged, or their password is lost.
+        #[arg(long)]
+        allow_loss: bool,
+        /// The cluster to restore, if several use the bucket.
+        #[arg(long, value_name = "ID", allow_hyphen_values = true)]
+        cluster_id: Option<String>,
+    },
+    /// Copy a topic from the bucket to a new topic of the running cluster, also as of a time.
+    RestoreTopic {
+        /// The name or ID of a topic that exists, or that is in the trash.
+        topic: String,
+        #[command(flatten)]
+        access: Access,
+        /// The new topic's name; by default the same.
+        #[arg(long = "as", value_name = "NAME")]
+        name: Option<String>,
+        /// End each partition before its first batch with a later timestamp.
+        #[arg(long, value_name = "TIME", value_parser = ottla_cli_records::flag_values::time)]
+        until: Option<i64>,
+    },
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Access {
+    /// A broker's configuration file, for its bucket and its coordinators.
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// The bucket: s3://BUCKET/PREFIX, or a folder (bucket.url).
+    #[arg(long, value_name = "URL")]
+    bucket: Option<String>,
+    /// Set a broker's property, such as bucket.s3.endpoint; overrides the file.
+    #[arg(long = "override", value_name = "KEY=VALUE")]
+    overrides: Vec<String>,
+}
+
+impl Access {
+    fn config(&self, global: &GlobalArguments) -> anyhow::Result<BrokerConfig> {
+        let advice = "this command uses the bucket and the coordinators (--coordinators)";
+        refuse("--bootstrap-server", global.bootstrap_server.is_some(), advice)?;
+        global.check_without_client()?;
+        let mut overrides = self.overrides.clone();
+        overrides.extend(self.bucket.iter().map(|url| format!("bucket.url={url}")));
+        // A broker's file names its own cluster, which the variable must not replace.
+        let variable = std::env::var("OTTLA_COORDINATORS").ok();
+        let variable = variable.filter(|list| !list.is_empty() && self.config.is_none());
+        let coordinators = global.coordinators.clone().or(variable);
+        overrides.extend(coordinators.map(|it| format!("coordinator.connect={it}")));
+        let config = ottla_broker::serve::tool_config(self.config.as_deref(), overrides)?;
+        match config.bucket.url {
+            Some(_) => Ok(config),
+            None => Err(misuse("name the bucket with --bucket, or a broker's file with --config")),
+        }
+    }
+}
+
+async fn connect(config: &BrokerConfig) -> anyhow::Result<Client> {
+    let client = ottla_broker::broker::tool_client(config)?;
+    match tokio::time::timeout(CONNECT_TIMEOUT, client.connected()).await {
+        Ok(Ok(())) => Ok(client),
+        _ => bail!(
+            "cannot reach the coordinators at {}: {} (--coordinators names others)",
+            client.addresses(),
+            client.connect_errors().as_deref().unwrap_or("no answer")
+        ),
+    }
+}
+
+/// The bucket of the cluster that these coordinators have.
+async fn own_bucket(config: &BrokerConfig, client: &Client) -> anyhow::Result<Arc<Bucket>> {
+    let id = topic::cluster_id(client).await?;
+    let id = id.with_context(|| format!("{} has no cluster", client.addresses()))?;
+    Ok(find_cluster(store::open(&config.bucket)?, Some(&id)).await?)
+}
+
+pub(crate) async fn run(global: &GlobalArguments, command: BucketCommand) -> anyhow::Result<()> {
+    let output = global.output();
+    match command {
+        BucketCommand::Status => status::run(&Context::new(global)?).await,
+        BucketCommand::Check(access) => check(output, &access.config(global)?).await,
+        BucketCommand::Verify { access, deep, offline, cluster_id } => {
+            let config = access.config(global)?;
+            let (bucket, (pointers, unreadable)) = if offline {
+                let store = store::open(&config.bucket)?;
+                (find_cluster(store, cluster_id.as_deref()).await?, Default::default())
+            } else {
+                let client = connect(&config).await.context("--offline needs no cluster")?;
+                (own_bucket(&config, &client).await?, verify::pointers(&client).await?)
+            };
+            let verifying = verify::verify(&bucket, &pointers, deep);
+            let mut found = announced(|| "the bucket".to_owned(), verifying).await?;
+            let describe = |path: String| format!("the znode {path} is unreadable");
+            found.problems.extend(unreadable.into_iter().map(describe));
+            report::verification(output, &found, deep)?;
+            ensure!(found.problems.is_empty(), "the bucket is not whole");
+            Ok(())
+        }
+        BucketCommand::Restore { access, dry_run, allow_loss, cluster_id } => {
+            let config = access.config(global)?;
+            let bucket = find_cluster(store::open(&config.bucket)?, cluster_id.as_deref()).await?;
+            let password = config.bucket.backup_password.as_ref().map(|it| it.expose().to_owned());
+            let options = RestoreOptions { password, allow_loss };
+            let restored = if dry_run {
+                cluster::preview(&bucket, &options).await?
+            } else {
+                let client = connect(&config).await?;
+                announced(|| "the restore".into(), cluster::restore(&bucket, &client, &options))
+                    .await?
+            };
+            report::restoration(output, &restored, dry_run)?;
+            if dry_run || output.json {
+                return Ok(());
+            }
+            let ids: Vec<String> = restored.brokers.iter().map(ToString::to_string).collect();
+            let which = match ids.is_empty() {
+                true => String::new(),
+                false => format!(" with these IDs (node.id): {}", ids.join(", ")),
+            };
+            output.line(format!(
+                "\nNow start the brokers{which}. They need empty log directories and the same \
+                 bucket.\nThen run \"ottla bucket verify\": a restore does not look at the objects \
+                 that hold the records."
+            ))
+        }
+        BucketCommand::RestoreTopic { topic: source, access, name, until } => {
+            let config = access.config(global)?;
+            let client = connect(&config).await?;
+            let bucket = own_bucket(&config, &client).await?;
+            let name = name.unwrap_or_else(|| source.clone());
+            let object_bytes = config.bucket.object_bytes;
+            let wanted = TopicRestore { source, name, until_ms: until, object_bytes };
+            let copying = topic::restore(&bucket, &client, &wanted);
+            report::topic(output, &wanted.name, &announced(|| "the copy".into(), copying).await?)
+        }
+    }
+}
+
+async fn check(output: Output, config: &BrokerConfig) -> anyhow::Result<()> {
+    let (store, url) = (store::open(&config.bucket)?, config.bucket.url.as_deref().unwrap_or(""));
+    let probed = owners::probe(&Bucket::new(store.clone(), "")).await;
+    probed.with_context(|| format!("cannot use the bucket {url}"))?;
+    let clusters = owners::clusters(&*store).await?;
+    if output.json {
+        return output.value(&json!({ "url": url, "clusters": clusters }));
+    }
+    output.line(format!("The bucket {url} takes writes, reads, listings and deletions."))?;
+    clusters.iter().try_for_each(|id| output.line(format!("Cluster {id} has used it.")))
+}

@@ -1,0 +1,154 @@
+//! Kafka Connect as one user may see it. A worker knows nothing of the cluster's ACLs, so the
+//! console asks the brokers for the user's rights on the cluster before it asks the worker.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use ottla_client::admin::Admin;
+use ottla_common::acl::AclOperation;
+use ottla_common::tasks;
+use ottla_operations::connect::{ConnectClient, ConnectError, Connector, SinkLag, sink_lags};
+use ottla_protocol::messages::describe_cluster::DescribeClusterRequest;
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
+
+use crate::failure::{Failure, FailureKind, Outcome};
+use crate::limits::POLL_PAUSE_FACTOR;
+
+/// Failed tasks must show while the brokers are slow.
+pub(crate) const LAG_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a snapshot waits for the worker. A later answer goes into a later snapshot.
+const ANSWER_WAIT: Duration = Duration::from_secs(1);
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ConnectAccess {
+    See,
+    Change,
+}
+
+pub(crate) struct ConnectorRow {
+    pub connector: Connector,
+    pub lag: Option<SinkLag>,
+}
+
+/// The connectors, sorted by name, or why they are unknown.
+pub(crate) type ConnectView = Arc<Outcome<Vec<ConnectorRow>>>;
+
+impl From<ConnectError> for Failure {
+    fn from(error: ConnectError) -> Self {
+        // A denial by the worker is no `Denied`: it concerns the console's login, not the user's.
+        let kind = match error {
+            ConnectError::UnknownConnector(_) => FailureKind::NotFound,
+            _ => FailureKind::Unavailable,
+        };
+        Self::new(kind, &error.to_string())
+    }
+}
+
+/// Fails unless the user has the rights, in the cluster that the worker belongs to.
+pub(crate) async fn authorize(
+    admin: &Admin,
+    client: &ConnectClient,
+    access: ConnectAccess,
+) -> Outcome<()> {
+    let request = DescribeClusterRequest {
+        include_cluster_authorized_operations: true,
+        ..Default::default()
+    };
+    let cluster = admin.cluster().send_to_any(&request).await?;
+    if cluster.error_code != 0 {
+        return Err(Failure::unavailable("the brokers do not say which rights you have"));
+    }
+    // Brokers without ACLs report all operations.
+    let may = |it: AclOperation| cluster.cluster_authorized_operations & (1 << it.code()) != 0;
+    if !may(AclOperation::Describe) || !may(AclOperation::DescribeConfigs) {
+        let reason = "seeing connectors takes Describe and DescribeConfigs on the cluster";
+        return Err(Failure::new(FailureKind::Denied, reason));
+    }
+    if access == ConnectAccess::Change && !may(AclOperation::Alter) {
+        let reason = "changing connectors takes Alter on the cluster";
+        return Err(Failure::new(FailureKind::Denied, reason));
+    }
+    let of_worker = client.cluster_id().await?;
+    if of_worker != cluster.cluster_id.as_str() {
+        return Err(Failure::unavailable(&format!(
+            "the Connect worker at {} belongs to another cluster, {of_worker}",
+            client.url()
+        )));
+    }
+    Ok(())
+}
+
+async fn read(admin: Admin, client: ConnectClient) -> Outcome<Vec<ConnectorRow>> {
+    authorize(&admin, &client, ConnectAccess::See).await?;
+    let connectors = client.connectors().await?;
+    let lags = sink_lags(&admin, &connectors, LAG_TIMEOUT).await;
+    let rows = connectors.into_iter().zip(lags);
+    Ok(rows.map(|(connector, lag)| ConnectorRow { connector, lag }).collect())
+}
+
+/// Reads the connectors beside the snapshots, so that a worker that hangs delays none for long.
+pub(crate) struct ConnectPoller {
+    client: ConnectClient,
+    /// `None` until the first reading has ended. With a silent worker it ends by a timeout.
+    latest: Option<ConnectView>,
+    /// Also returns when the next reading is due.
+    reading: Option<JoinHandle<(ConnectView, Instant)>>,
+    due: Instant,
+}
+
+impl ConnectPoller {
+    pub(crate) fn new(client: ConnectClient) -> Self {
+        Self { client, latest: None, reading: None, due: Instant::now() }
+    }
+
+    pub(crate) async fn poll(&mut self, admin: &Admin) -> Option<ConnectView> {
+        let is_due = self.reading.is_none() && Instant::now() >= self.due;
+        if is_due {
+            let reading = read(admin.clone(), self.client.clone());
+            self.reading = Some(tasks::spawn(async move {
+                let (began, rows) = (Instant::now(), reading.await);
+                let took = if rows.is_ok() { began.elapsed() } else { Duration::ZERO };
+                (Arc::new(rows), began + (took * POLL_PAUSE_FACTOR).min(PAUSE_MAX))
+            }));
+        }
+        self.latest_within(if is_due { ANSWER_WAIT } else { Duration::ZERO }).await
+    }
+
+    async fn latest_within(&mut self, wait: Duration) -> Option<ConnectView> {
+        if let Some(reading) = &mut self.reading
+            && let Ok(ended) = timeout(wait, reading).await
+        {
+            self.reading = None;
+            let (view, due) = ended.unwrap_or_else(|error| {
+                (Arc::new(Err(Failure::unavailable(&error.to_string()))), Instant::now())
+            });
+            (self.latest, self.due) = (Some(view), due);
+        }
+        self.latest.clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_common::tls::ConnectorOptions;
+    use ottla_operations::registry::Login;
+    use tokio::sync::oneshot;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_first_reading_is_no_failure_until_it_has_failed() {
+        let (login, tls) = (Login::default(), ConnectorOptions::default());
+        // No request is sent.
+        let client = ConnectClient::new("http://127.0.0.1:8083", &login, tls).unwrap();
+        let mut poller = ConnectPoller::new(client);
+        let (end, ended) = oneshot::channel::<Outcome<Vec<ConnectorRow>>>();
+        let reading = async move { (Arc::new(ended.await.unwrap()), Instant::now()) };
+        poller.reading = Some(tasks::spawn(reading));
+        assert!(poller.latest_within(Duration::ZERO).await.is_none());
+        assert!(end.send(Err(Failure::unavailable("no answer in time"))).is_ok());
+        assert!(poller.latest_within(PAUSE_MAX).await.is_some_and(|view| view.is_err()));
+    }
+}

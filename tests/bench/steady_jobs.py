@@ -1,0 +1,165 @@
+"""The heavy jobs that a broker does beside the load of steady.py. Each fails if it did not happen during the load."""
+
+import contextlib
+import glob
+import math
+import os
+import random
+import subprocess
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+from confluent_kafka import Producer
+from servers.process import Failed
+
+# The records that a job works on, in millions of 1 kB.
+BACKLOG_GB = 2
+# The load runs for this long before a job begins.
+LEAD_S = 3
+# By default, files are removed a minute later: after the load.
+FREE_SOON = "log.segment.delete.delay.ms=1000"
+
+
+def segments(target, topic):
+    return glob.glob(f"{target.servers.base}/**/{topic}-*/*.log", recursive=True)
+
+
+def stored_gb(target, topic):
+    return sum(map(os.path.getsize, segments(target, topic))) / 1e9
+
+
+def expect(holds, what):
+    if not holds:
+        raise Failed(f"the load ended before {what}: give it more --seconds")
+
+
+class Job:
+    """No job. Others start something in `begin`, and make sure of its end in `check`."""
+    broker_configs, topic_configs = (), ()
+
+    @staticmethod
+    def seconds_min(megabytes, partitions):
+        return LEAD_S + 1
+
+    def prepare(self, target):
+        pass
+
+    def begin(self, target, topic):
+        pass
+
+    def check(self, target, topic):
+        pass
+
+    @contextlib.contextmanager
+    def running(self, target, topic):
+        with ThreadPoolExecutor(1) as pool:
+            begun = pool.submit(lambda: (time.sleep(LEAD_S), self.begin(target, topic)))
+            yield
+            expect(begun.done(), "the job was done")
+            begun.result()
+        self.check(target, topic)
+
+
+class Rolls(Job):
+    topic_configs = ("segment.bytes=4194304",)
+
+    @staticmethod
+    def seconds_min(megabytes, partitions):
+        return math.ceil(4.4 * partitions / megabytes) + LEAD_S
+
+    def check(self, target, topic):
+        files = segments(target, topic)
+        expect(len(files) >= 2 * len(set(map(os.path.dirname, files))), "every log rolled")
+
+
+class Checkpoints(Job):
+    broker_configs = ("log.flush.offset.checkpoint.interval.ms=5000",)
+
+    def check(self, target, topic):
+        files = glob.glob(f"{target.servers.base}/**/segment-inventory", recursive=True)
+        expect(files and all(time.time() - os.path.getmtime(file) < 15 for file in files), "a checkpoint was written")
+
+
+class Retention(Job):
+    """Each partition keeps one to two segments of 32 MiB, and a consumer reads all records as they arrive."""
+    broker_configs = ("log.retention.check.interval.ms=10000", FREE_SOON)
+    topic_configs = ("segment.bytes=33554432", "retention.bytes=1")
+
+    @staticmethod
+    def seconds_min(megabytes, partitions):
+        return math.ceil(35 * partitions / megabytes) + 15
+
+    @contextlib.contextmanager
+    def running(self, target, topic):
+        consumer = subprocess.Popen([*target.command, "bench", "consume", topic, "--follow", "-d", "24h"], stdout=subprocess.DEVNULL)
+        try:
+            yield
+            if consumer.poll() is not None:
+                raise Failed("the consumer has failed")
+        finally:
+            consumer.kill()
+            consumer.wait()
+        expect(not any(file.endswith("/" + "0" * 20 + ".log") for file in segments(target, topic)), "retention reached every log")
+
+
+class WithBacklog(Job):
+    def prepare(self, target):
+        target.create("backlog", 2, replicas=1)
+        target.run("bench", "produce", "backlog", "-n", BACKLOG_GB * 10**6, "--batch-size", "512KiB")
+
+
+class Deletion(WithBacklog):
+    broker_configs = (FREE_SOON,)
+
+    def begin(self, target, topic):
+        target.run("topics", "delete", "backlog", "--purge")
+
+    def check(self, target, topic):
+        held = []
+        for process in target.servers.processes:
+            for link in glob.glob(f"/proc/{process.process.pid}/fd/*"):
+                with contextlib.suppress(OSError):
+                    held.append(os.readlink(link))
+        expect(not segments(target, "backlog") and not any("/backlog-" in path for path in held), "the files were freed")
+
+
+class ColdReader(WithBacklog):
+    def prepare(self, target):
+        super().prepare(target)
+        os.sync()
+        for path in segments(target, "backlog"):
+            with open(path) as file:
+                os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+
+    def begin(self, target, topic):
+        target.run("bench", "consume", "backlog", "--no-check")
+
+
+class CatchUp(WithBacklog):
+    def begin(self, target, topic):
+        target.run("topics", "alter", "backlog", "--replication-factor", 2)
+
+
+class Compaction(Job):
+    """A gigabyte in which every key occurs twice."""
+    broker_configs = ("log.cleaner.backoff.ms=500", FREE_SOON)
+
+    def prepare(self, target):
+        target.create("keyed", 1, ["cleanup.policy=compact", "min.compaction.lag.ms=3600000", "segment.bytes=104857600"], replicas=1)
+        producer, value = Producer({"bootstrap.servers": target.address}), random.Random(1).randbytes(10_000)
+        for number in range(100_000):
+            producer.produce("keyed", value, str(number // 2))
+            if number % 5000 == 0:
+                producer.flush()
+        producer.flush()
+
+    def begin(self, target, topic):
+        target.run("configs", "set", "topic", "keyed", "min.compaction.lag.ms=0")
+
+    def check(self, target, topic):
+        expect(0.4 < stored_gb(target, "keyed") < 0.65, "the topic was compacted")
+
+
+JOBS = {
+    "none": Job, "rolls": Rolls, "checkpoints": Checkpoints, "retention": Retention, "deletion": Deletion,
+    "compaction": Compaction, "cold-reader": ColdReader, "catch-up": CatchUp}

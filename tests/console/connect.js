@@ -1,0 +1,293 @@
+// `ottla connectors` and the console's pages, against a real Kafka Connect worker on a secure cluster.
+// Every secret here contains "hush". With $SCREENSHOTS it saves pictures of the pages in that folder.
+const { spawnSync } = require("node:child_process");
+const fs = require("node:fs");
+const path = require("node:path");
+const { after, before, test } = require("node:test");
+const { assert, checkQuality, cleanUp, file, openPage, request, run, scratch, start, startConsole, startDev, stop, until } = require("./harness");
+
+const SINK = { "connector.class": "FileStreamSink", topics: "orders", file: "/dev/null" };
+// The worker fills in a path that contains the password, and the task repeats it when it fails.
+const BROKEN = {
+  ...SINK,
+  file: "${env:SINK_FILE}",
+  kennwort: "hush-1234",
+  "connection.url": "jdbc:postgresql://db:5432/shop?user=me&password=hush%405678",
+  "connection.uri": "mongodb://me:hush@db/shop",
+};
+let dev, other, worker, url, site, page;
+
+const attempt = (words, { input, env } = {}) => spawnSync("ottla", words, { input, env: { ...process.env, ...env }, encoding: "utf8" });
+const tryTo = (words, input) => attempt([...dev.flags, "connectors", "--connect", url, ...words], { input });
+const connectors = (words, input) => dev.ottla(["connectors", "--connect", url, ...words], input);
+const create = (name, config) => connectors(["create", "-"], JSON.stringify({ name, config }));
+const described = (name) => JSON.parse(connectors(["describe", "--json", "--", name]));
+const names = () => connectors(["list", "--json"]).split("\n").filter(Boolean).map((line) => JSON.parse(line).name);
+const untilTasks = (name, state) => until(() => {
+  const found = described(name);
+  return found.tasks.length > 0 && found.tasks.every((task) => task.state === state) && found;
+});
+const produce = (partition, count) => dev.ottla(["produce", "orders", "-p", `${partition}`], "order\n".repeat(count));
+
+function assertRefused(done, reason) {
+  assert.notEqual(done.status, 0, done.stdout);
+  assert.match(done.stderr, reason);
+  assert.doesNotMatch(done.stdout + done.stderr, /hush/);
+}
+
+async function look(name) {
+  if (process.env.SCREENSHOTS) await page.screenshot({ path: `${process.env.SCREENSHOTS}/${name}.png`, fullPage: true });
+  await checkQuality(page);
+}
+
+// A list gets no new rows while the pointer is on it.
+async function openConnector(name) {
+  await until(async () => (await page.goto("/connectors")) && page.getByRole("link", { name, exact: true }).count());
+  await page.follow(name);
+}
+
+before(async () => {
+  const jars = run(path.join(__dirname, "../compat/java/kafka"), ["libs", path.join(__dirname, "../compat/connect/pom.xml")]).trim();
+  [dev, other] = await Promise.all([startDev("--secure", "--no-console"), startDev("--no-console")]);
+  dev.ottla(["topics", "create", "orders", "--partitions", "2"]);
+  url = `http://127.0.0.1:${run("python3", [path.join(__dirname, "../harness/servers/ports.py"), "1"]).trim()}`;
+  const login = fs.readFileSync(dev.command_config, "utf8").split("\n").filter((line) => /^(security|ssl|sasl)\./.test(line));
+  const properties = file("worker.properties", [
+    `bootstrap.servers=${dev.address}`, `listeners=${url}`, "group.id=workers", "plugin.discovery=service_load", "offset.flush.interval.ms=500",
+    "config.providers=env", "config.providers.env.class=org.apache.kafka.common.config.provider.EnvVarConfigProvider",
+    ...["key", "value"].map((part) => `${part}.converter=org.apache.kafka.connect.storage.StringConverter`),
+    ...["config", "offset", "status"].flatMap((kind) => [`${kind}.storage.topic=_connect-${kind}`, `${kind}.storage.replication.factor=1`]),
+    "offset.storage.partitions=1", "status.storage.partitions=1",
+    ...["", "producer.", "consumer."].flatMap((prefix) => login.map((line) => prefix + line)),
+  ].join("\n"));
+  process.env.SINK_FILE = path.join(scratch, "hush-1234", "out");
+  worker = start("java", [
+    "-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", `-Dlog4j2.configurationFile=${__dirname}/../compat/java/log4j2-tools.properties`,
+    "-cp", `${jars}/*`, "org.apache.kafka.connect.cli.ConnectDistributed", properties,
+  ]);
+  worker.stdout.resume();
+  await until(async () => (await request(`${url}/health`)).status === 200);
+  site = (await startConsole(...dev.flags, "--shared-login", "--allow-changes", "--connect", url)).console;
+  page = await openPage(site);
+});
+after(cleanUp);
+
+test("a connector is created in the console, paused, resumed and deleted", async () => {
+  await page.goto("/");
+  await page.follow("Connectors");
+  await page.shows("No connectors yet");
+  await page.follow("Create connector");
+  const config = `name=first\nconnector.class=FileStreamSink\ntopics=orders\nfile=${scratch}/first\ndb.password=hush`;
+  await page.fillForm({ config: `${config}\nconfig.action.reload=hush-hush` });
+  await page.shows("db.password", "#preview");
+  assert.doesNotMatch(await page.locator("#preview").innerHTML(), /hush/);
+  await page.push("Create");
+  await page.shows("Invalid value [hidden] for configuration config.action.reload");
+  await page.expectStatus(422);
+  await look("create");
+  await page.fillForm({ config });
+  await page.push("Create");
+  await page.announces("Created connector first");
+  produce(0, 3);
+  await until(() => fs.readFileSync(`${scratch}/first`, "utf8") === "order\n".repeat(3));
+  for (const [verb, state] of [["Pause", "PAUSED"], ["Resume", "RUNNING"]]) {
+    await page.follow(verb);
+    await page.push(verb);
+    await untilTasks("first", state);
+  }
+  await page.follow("Delete");
+  await page.fillForm({ confirm: "first" });
+  await page.push("Delete connector");
+  await page.announces("Deleted connector first");
+  assert.deepEqual(names(), []);
+});
+
+test("the lag of a sink and its tasks is that of its own group", async () => {
+  create("orders-sink", { ...SINK, "tasks.max": 2, "consumer.override.group.id": "warehouse" });
+  await until(() => {
+    const { lag, tasks } = described("orders-sink");
+    return lag === 0 && tasks.filter((task) => task.lag === 0).length === 2;
+  });
+  connectors(["pause", "orders-sink"]);
+  await untilTasks("orders-sink", "PAUSED");
+  // Partition 1 has no committed offset.
+  produce(0, 5);
+  produce(1, 7);
+  await until(() => {
+    const { group, lag, tasks } = described("orders-sink");
+    return assert.deepEqual([group, lag, tasks.map((task) => task.lag).sort()], ["warehouse", 12, [5, 7]]) ?? true;
+  });
+  await page.goto("/connectors/orders-sink");
+  await page.shows("12", ".figures");
+  await page.shows("warehouse", ".facts");
+  await look("sink");
+});
+
+test("a failed task is a problem, and shows its cause without secrets", async () => {
+  create("broken", BROKEN);
+  create("lines", { "connector.class": "FileStreamSource", topic: "orders", file: file("empty", "") });
+  const broken = await untilTasks("broken", "FAILED");
+  assert.match(broken.tasks[0].trace, /Couldn't find or create file '.*\/\[hidden\]\/out'/);
+  assert.equal(broken.config["connection.url"], "jdbc:postgresql://db:5432/shop?[hidden]");
+  assert.equal(broken.lag, null);
+  // Kafka's parser quotes the word at which it gives up.
+  const jaas = "org.apache.kafka.common.security.scram.ScramLoginModule required username=me password=my hushword;";
+  create("login", { ...SINK, "consumer.override.sasl.jaas.config": jaas });
+  assert.match((await untilTasks("login", "FAILED")).tasks[0].error, /\[hidden\]/);
+  assert.match((await request(`${url}/connectors/login/status`)).text, /hushword/);
+  for (const words of [["list"], ["describe", "broken"], ["describe", "login"]]) {
+    for (const flags of [[], ["--json"]]) {
+      const { stdout, stderr } = tryTo([...words, ...flags]);
+      assert.match(stdout, /\[hidden\]/);
+      assert.doesNotMatch(stdout + stderr, /hush/);
+    }
+  }
+  await page.goto("/");
+  await page.shows("Connector login has 1 failed task");
+  await page.shows("Connector broken has 1 failed task");
+  await look("overview");
+  await page.follow("Show");
+  await page.getByText("Stack trace").click();
+  await page.shows("FileStreamSinkTask.start");
+  await look("failed");
+  await page.setViewportSize({ width: 360, height: 740 });
+  await page.emulateMedia({ colorScheme: "dark" });
+  await look("failed-narrow");
+  await page.setViewportSize({ width: 1280, height: 800 });
+  await page.emulateMedia({ colorScheme: "light" });
+  await page.goto("/connectors");
+  await page.shows("1 task failed");
+  await look("list");
+  for (const path of ["/", "/connectors", "/connectors/broken", "/connectors/login", "/change/restart-connector?connector=broken"]) {
+    assert.doesNotMatch((await request(site + path)).text, /hush/, path);
+  }
+  connectors(["delete", "login", "--yes"]);
+});
+
+test("a config with hidden values is not sent back, and a name is not taken twice", () => {
+  assertRefused(tryTo(["create", "-", "--name", "copy"], JSON.stringify(described("broken"))), /hidden values.*"kennwort"/);
+  assertRefused(tryTo(["create", "-"], JSON.stringify({ name: "broken", ...SINK })), /exists already/);
+  assertRefused(tryTo(["create", "-", "--json"], JSON.stringify({ name: "copy", ...SINK, "config.action.reload": "hush" })), /Invalid value \[hidden\]/);
+  assertRefused(tryTo(["delete", "broken"]), /--yes/);
+  assertRefused(tryTo(["pause", "copy"]), /no connector "copy"/);
+});
+
+test("a restart brings a task back once the cause is gone", async () => {
+  assert.match(connectors(["restart", "lines", "--failed"]), /Nothing has failed/);
+  assertRefused(tryTo(["restart", "broken", "--task", "7"]), /Unknown task/);
+  fs.mkdirSync(path.dirname(process.env.SINK_FILE));
+  await page.goto("/connectors/broken");
+  await page.follow("Restart task");
+  await page.shows("connectors restart broken --connect");
+  await look("restart");
+  await page.push("Restart");
+  await page.announces("Restarted task 0 of connector broken");
+  await untilTasks("broken", "RUNNING");
+  assert.match(connectors(["restart", "broken"]), /Restarting connector broken/);
+  await page.goto("/");
+  connectors(["delete", "broken", "--yes"]);
+  await until(async () => !(await request(site)).text.includes("Task failed"));
+});
+
+test("connectors with odd names can be managed", async () => {
+  for (const name of ["a b+c?d#e;ü😀<i>", ".", "..", "{x}", "-x"]) {
+    connectors(["create", "-"], JSON.stringify({ name, config: SINK, initial_state: "STOPPED" }));
+    await until(() => described(name).state === "STOPPED");
+    for (const [verb, state] of [["resume", "RUNNING"], ["pause", "PAUSED"]]) {
+      connectors([verb, "--", name]);
+      await untilTasks(name, state);
+    }
+    connectors(["restart", "--", name]);
+    await openConnector(name);
+    await page.follow("Delete");
+    await page.fillForm({ confirm: name });
+    await page.push("Delete connector");
+    await page.announces(`Deleted connector ${name}`);
+  }
+  assert.deepEqual(names(), ["lines", "orders-sink"]);
+});
+
+test("a name that the worker takes in no URL is not created, but shown if it exists", async () => {
+  for (const name of ["a/b", "50%", "a\\b"]) {
+    assertRefused(tryTo(["create", "-"], JSON.stringify({ name, config: SINK })), /refuses URLs with this name/);
+  }
+  const body = JSON.stringify({ name: "a/50%", config: SINK, initial_state: "STOPPED" });
+  await fetch(`${url}/connectors`, { method: "POST", headers: { "content-type": "application/json" }, body });
+  await until(() => described("a/50%").state === "STOPPED");
+  assertRefused(tryTo(["delete", "a/50%", "--yes"]), /refuses URLs with this name/);
+  await openConnector("a/50%");
+  await page.shows("Stopped");
+});
+
+test("a worker of another cluster is not used by accident", async () => {
+  const env = { OTTLA_CONNECT_URL: url };
+  assertRefused(attempt(["-b", other.address, "connectors", "delete", "lines", "--yes"], { env }), /belongs to cluster/);
+  assertRefused(attempt([...dev.flags, "connectors", "list"], { env }), /does not apply/);
+  assert.match(attempt([...dev.flags, "-b", dev.address, "connectors", "list", "--connect", url]).stdout, /lines/);
+  const profile = file("profile.properties", `${fs.readFileSync(dev.command_config, "utf8")}connect.url=${url}\n`);
+  for (const flags of [[], ["-b", dev.address]]) {
+    const listed = attempt(["--command-config", profile, ...flags, "connectors", "describe", "orders-sink", "--json"]);
+    assert.equal(JSON.parse(listed.stdout).lag, 12);
+    assert.doesNotMatch(listed.stderr, /Warning/);
+  }
+  const foreign = attempt(["connectors", "describe", "orders-sink", "--json"], { env: { ...env, OTTLA_BOOTSTRAP_SERVER: other.address } });
+  assert.equal(JSON.parse(foreign.stdout).lag, null);
+  assert.match(foreign.stderr, /the lag is unknown: the worker belongs to cluster/);
+  const open = (await startConsole("-b", other.address, "--connect", url)).console;
+  for (const path of ["/", "/connectors", "/connectors/lines"]) {
+    await until(async () => (await request(open + path)).text.includes("belongs to another cluster"));
+  }
+});
+
+test("seeing and changing take rights on the cluster, and a console that allows changes", async () => {
+  dev.ottla(["users", "set", "alice", "--password-stdin"], "alice's password\n");
+  const alice = await openPage((await startConsole(...dev.flags, "--allow-changes", "--connect", url)).console);
+  await alice.goto("/connectors/lines");
+  await alice.locator("[name=user]").fill("alice");
+  await alice.locator("[name=password]").fill("alice's password");
+  await alice.push("Log in");
+  await alice.shows("takes Describe and DescribeConfigs");
+  const token = await alice.locator("#sidebar [name=token]").inputValue();
+  const send = (who, path, form) => who.evaluate(([path, form]) => {
+    return fetch(path, form ? { method: "POST", body: new URLSearchParams(form) } : {}).then((it) => it.text());
+  }, [path, form]);
+  const changeAll = async (who, token, reason) => {
+    const form = { token, apply: "true", confirm: "lines", config: JSON.stringify({ name: "new", ...SINK }) };
+    for (const verb of ["create", "pause", "resume", "restart", "delete"]) {
+      assert.match(await send(who, `/change/${verb}-connector?connector=lines`, form), reason);
+    }
+  };
+  await until(async () => (await send(alice, "/connectors")).includes("Not allowed"));
+  for (const path of ["/", "/connectors", "/goto/results?q=sink"]) assert.doesNotMatch(await send(alice, path), /orders-sink/);
+  await changeAll(alice, token, /Not allowed/);
+
+  const allow = (operation) => dev.ottla(["acls", "add", "alice", "--operation", operation, "--cluster"]);
+  ["Describe", "DescribeConfigs"].forEach(allow);
+  // She may not see the group, and no parameter names another worker.
+  await until(async () => (await send(alice, `/connectors/orders-sink?connect=${other.address}&url=${other.address}`)).includes("The lag is unknown"));
+  await changeAll(alice, token, /takes Alter on the cluster/);
+
+  allow("Alter");
+  const reader = await openPage((await startConsole(...dev.flags, "--connect", url)).console);
+  await reader.goto("/connectors/lines");
+  await reader.locator("[name=user]").fill("alice");
+  await reader.locator("[name=password]").fill("alice's password");
+  await reader.push("Log in");
+  await reader.shows("FileStreamSource");
+  assert.equal(await reader.locator("a[href*='/change/']").count(), 0);
+  await changeAll(reader, await reader.locator("#sidebar [name=token]").inputValue(), /read-only/);
+  assert.deepEqual([described("lines").state, names().includes("new")], ["RUNNING", false]);
+  await send(alice, "/change/pause-connector?connector=lines", { token, apply: "true" });
+  await untilTasks("lines", "PAUSED");
+  await Promise.all([alice.close(), reader.close()]);
+});
+
+test("a worker that is gone is a problem, and not an empty list", async () => {
+  await stop(worker);
+  assertRefused(tryTo(["list"]), /cannot reach the Connect worker/);
+  await page.goto("/");
+  await page.shows("Cannot reach the Connect worker", ".problems");
+  await page.follow("Show");
+  await page.shows("Not available");
+  await look("gone");
+});

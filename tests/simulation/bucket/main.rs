@@ -1,0 +1,37 @@
+//! The simulator of tiered storage. The real archiver, reader, rules and restore run in one thread
+//! with simulated time, against three modelled replicas, a pointer and a store that fails, stalls
+//! and loses answers. Deposed leaders keep running for a while. A seed decides everything.
+#![allow(clippy::unwrap_used, clippy::expect_used)]
+
+mod invariants;
+mod replica;
+mod store;
+mod world;
+
+use world::Mistake;
+
+fn run(seed: u64, mistake: Option<Mistake>, story: &mut Vec<String>) -> Result<(), String> {
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
+    runtime.unwrap().block_on(world::run(seed, mistake, story))
+}
+
+#[test]
+fn no_record_is_lost_and_no_object_leaks() {
+    for seed in ottla_testing::seeds(10, 150) {
+        let mut story = Vec::new();
+        if let Err(violation) = run(seed, None, &mut story) {
+            panic!("seed {seed}: {violation}\n{}", story.join("\n"));
+        }
+    }
+}
+
+#[test]
+fn the_simulator_finds_each_seeded_mistake() {
+    for mistake in Mistake::ALL {
+        let found = (0..200)
+            .find_map(|seed| Some((seed, run(seed, Some(mistake), &mut Vec::new()).err()?)));
+        println!("{mistake:?}: {found:?}");
+        assert!(found.is_some(), "{mistake:?} goes unnoticed");
+    }
+}

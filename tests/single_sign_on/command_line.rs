@@ -1,0 +1,77 @@
+//! `ottla login`, the commands that use its tokens, and `ottla logout`.
+
+use ottla_tests::process::printed;
+use serde_json::{Value, json};
+
+use crate::site::Site;
+use crate::{assert_says, until};
+
+/// The output of a command, or its error.
+fn outcome(site: &Site, line: &str) -> Result<String, String> {
+    let output = site.ottla(line).output().unwrap();
+    site.provider.assert_no_secret_in(&String::from_utf8_lossy(&output.stdout));
+    site.provider.assert_no_secret_in(&String::from_utf8_lossy(&output.stderr));
+    printed(&output).map_err(|error| error.to_string())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn commands_act_as_the_person_from_login_to_logout() {
+    let site = Site::start().await;
+    assert_says(outcome(&site, "topics list").unwrap_err(), "run \"ottla login\"");
+    let said = outcome(&site, "login").unwrap();
+    assert!(said.contains("WDJB-MJHT") && said.ends_with("Logged in as alice\n"), "{said}");
+    let topics = outcome(&site, "topics list").unwrap();
+    assert!(topics.contains("orders") && !topics.contains("salaries"), "{topics}");
+    assert_eq!(outcome(&site, "logout").unwrap(), "Logged out alice\n");
+    assert!(site.provider.state.lock().live.is_empty());
+    assert_says(outcome(&site, "topics list").unwrap_err(), "not logged in");
+    assert_eq!(outcome(&site, "logout").unwrap(), "Not logged in\n");
+
+    site.set_profile(&format!("{}sasl.username=bob", site.provider.properties()));
+    assert_says(outcome(&site, "login").unwrap_err(), "sasl.username belongs to another login");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_consumer_outlives_its_tokens_and_an_outage_but_not_a_refusal() {
+    let site = Site::start().await;
+    site.provider.state.lock().lifetime_s = 4;
+    outcome(&site, "login").unwrap();
+    site.administer("produce orders", "first\n");
+    let mut consumer = site.spawn("consume orders --from-beginning");
+    consumer.until_printed("first").await;
+    site.until_asked(2).await;
+    site.administer("produce orders", "second\n");
+    consumer.until_printed("second").await;
+
+    site.provider.state.lock().failure = Some((503, ""));
+    until("the token expires", async || outcome(&site, "topics list").is_err()).await;
+    let error = outcome(&site, "topics list").unwrap_err();
+    assert!(error.contains("is unavailable") && !error.contains("ottla login"), "{error}");
+    site.until_asked(3).await;
+    site.provider.state.lock().failure = None;
+    site.administer("produce orders", "third\n");
+    consumer.until_printed("third").await;
+
+    site.provider.state.lock().failure = Some((400, "invalid_grant"));
+    until("the consumer ends", async || consumer.child.try_wait().unwrap().is_some()).await;
+    assert!(!consumer.child.wait().unwrap().success());
+    assert_says(consumer.output(), "invalid_grant");
+    site.provider.assert_no_secret_in(&consumer.output());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_command_says_that_it_waits_for_a_slow_provider() {
+    let site = Site::start().await;
+    let (usual, file) = (site.provider.properties(), site.folder.path().join("tokens.json"));
+    site.set_profile(&format!("{usual}oidc.token.location={}", file.display()));
+    outcome(&site, "login").unwrap();
+    // The token is now past half of its life.
+    let mut tokens: Value = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
+    tokens["issued_at_ms"] = json!(0);
+    std::fs::write(&file, tokens.to_string()).unwrap();
+    let gate = site.provider.gate.lock().await;
+    let mut command = site.spawn("topics list");
+    command.until_printed("Waiting for the identity provider").await;
+    drop(gate);
+    command.until_printed("orders").await;
+}
