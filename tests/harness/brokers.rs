@@ -15,7 +15,6 @@ use ottla_metadata::config::BrokerConfig;
 use ottla_storage::disk::files::FileSystem;
 use tempfile::TempDir;
 
-use crate::ports::free_port;
 use crate::raw::RawClient;
 
 /// The timeout for starting and stopping.
@@ -52,7 +51,7 @@ impl Brokers {
         let dir = ottla_testing::folder();
         let shutdown = Shutdown::new();
         let config = Config {
-            listen: "127.0.0.1:0".to_owned(),
+            listen: ottla_testing::free_address(),
             ..Config::new(dir.path().join("coordinator"))
         };
         let coordinator = Server::start(config, shutdown.clone()).await?.client_address;
@@ -80,7 +79,7 @@ impl Brokers {
 
     /// Like [`Brokers::start_broker`], on disks that the test controls.
     pub async fn start_broker_on(&mut self, id: i32, disks: FileSystem) -> anyhow::Result<()> {
-        let port = *self.ports.entry(id).or_insert_with(free_port);
+        let port = *self.ports.entry(id).or_insert_with(ottla_testing::free_port);
         let listeners = format!("PLAINTEXT://127.0.0.1:{port}");
         let (id_text, coordinators) = (id.to_string(), self.coordinator.to_string());
         let rack = format!("rack-{id}");

@@ -2,16 +2,14 @@
 //!
 //! [`process`] runs `ottla dev` and coordinators as processes that can be killed. [`node`] runs a
 //! coordinator and a broker in the test's process, [`brokers`] several brokers. [`raw`] sends
-//! single requests of any version, [`proxy`] delays and cuts connections, and [`ports`] finds ports
-//! for servers that restart. [`datadriven`] runs tests that are text files, and [`history`] checks
-//! what clients observed.
+//! single requests of any version, and [`proxy`] delays and cuts connections. [`datadriven`] runs
+//! tests that are text files, and [`history`] checks what clients observed.
 
 pub mod brokers;
 pub mod cli_reference;
 pub mod datadriven;
 pub mod history;
 pub mod node;
-pub mod ports;
 pub mod process;
 pub mod proxy;
 pub mod raw;

@@ -7,10 +7,9 @@ use std::sync::{LazyLock, mpsc};
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
+use ottla_testing::{cargo, free_ports};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
-
-use crate::ports::free_ports;
 
 /// How long a process may take to become ready. Generous, for busy machines.
 const READY_TIMEOUT: Duration = Duration::from_secs(180);
@@ -31,21 +30,6 @@ pub fn coordinator_binary() -> anyhow::Result<PathBuf> {
 /// The program `ottla-broker`, which is beside `ottla`.
 pub fn broker_binary() -> anyhow::Result<PathBuf> {
     Ok(ottla_binary()?.with_file_name("ottla-broker"))
-}
-
-/// A cargo command for a process that cargo has started.
-///
-/// Cargo describes the running package in the environment. The build script of `ring` watches these
-/// variables, so a build that inherits them compiles `ring` and all our crates again.
-pub fn cargo() -> Command {
-    let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    for (name, _) in std::env::vars_os() {
-        let text = name.to_string_lossy();
-        if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
-            cargo.env_remove(&name);
-        }
-    }
-    cargo
 }
 
 /// The folder of the three programs, which the first call builds if they are outdated.

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 
-use ottla_tests::ports::free_ports;
+use ottla_testing::free_ports;
 use ottla_tests::process::{DevProcess, ottla_binary, printed, run};
 
 use crate::provider::Provider;

@@ -1,7 +1,11 @@
-//! What the tests of all crates share: seeds, short and full forms, and temporary folders.
+//! What the tests of all crates share: seeds, short and full forms, temporary folders and ports.
 
+mod cargo;
 mod folders;
+mod ports;
 mod seeds;
 
+pub use cargo::cargo;
 pub use folders::folder;
+pub use ports::{free_address, free_port, free_ports};
 pub use seeds::{sample, seed, seeds, short_or_full};

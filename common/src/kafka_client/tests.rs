@@ -289,10 +289,7 @@ async fn addresses_must_have_a_port() {
         let error = Connection::connect(address, &ClientOptions::default()).await.unwrap_err();
         assert!(matches!(error, ClientError::InvalidAddress { .. }), "{address}: {error}");
     }
-    // A free port: nobody listens on it after the listener is dropped.
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = listener.local_addr().unwrap().to_string();
-    drop(listener);
+    let address = ottla_testing::free_address();
     let error = Connection::connect(&address, &ClientOptions::default()).await.unwrap_err();
     assert!(error.to_string().contains("check the address"), "{error}");
 }

@@ -127,12 +127,7 @@ async fn a_zookeepers_tree_is_copied_and_copied_again() {
 
 /// Three members that know each other.
 async fn three() -> Vec<Member> {
-    let free = || std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    // Held together, so that no port is given twice.
-    let held: Vec<_> = (0..6).map(|_| free()).collect();
-    let addresses: Vec<String> =
-        held.iter().map(|listener| listener.local_addr().unwrap().to_string()).collect();
-    drop(held);
+    let addresses = [(); 6].map(|()| ottla_testing::free_address());
     let members = (1..=3).map(|id| format!("{id}={};{}", addresses[id - 1], addresses[id + 2]));
     let members = members.collect::<Vec<_>>().join(",");
     let mut running = Vec::new();

@@ -14,7 +14,7 @@ use ottla_common::coordination::protocol::{Acl, CreateMode, Op, Request};
 use ottla_common::shutdown::Shutdown;
 use ottla_coordinator::server::{Config, Server};
 use ottla_coordinator::tree::acl::digest_identity;
-use ottla_tests::ports::free_port;
+use ottla_testing::free_port;
 use ottla_tests::process::{ottla_binary, printed, run};
 use serde_json::Value;
 use tempfile::TempDir;

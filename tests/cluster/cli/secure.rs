@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-use ottla_tests::ports::free_ports;
+use ottla_testing::free_ports;
 use ottla_tests::process::{ottla_binary, spawn_logged};
 use serde_json::Value;
 

@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 
-use ottla_tests::ports::free_ports;
+use ottla_testing::free_ports;
 use ottla_tests::process::{ottla_binary, spawn_logged};
 use tempfile::TempDir;
 

@@ -58,7 +58,7 @@ async fn coordinator(dir: &Path, listen: &str) -> (SocketAddr, Shutdown) {
 #[tokio::test]
 async fn a_broker_keeps_serving_without_a_coordinator_and_reconnects_to_it() {
     let dir = ottla_testing::folder();
-    let (address, stop) = coordinator(dir.path(), "127.0.0.1:0").await;
+    let (address, stop) = coordinator(dir.path(), &ottla_testing::free_address()).await;
     // There is no coordinator at the first address.
     let list = format!("127.0.0.1:1,{address}");
     let logs = dir.path().join("data").display().to_string();

@@ -30,7 +30,7 @@ struct Member {
 impl Member {
     async fn start(folder: &Path, change: impl FnOnce(&mut Config)) -> Self {
         let mut config = Config::new(folder);
-        config.listen = "127.0.0.1:0".to_owned();
+        config.listen = ottla_testing::free_address();
         config.session_timeout_min_ms = 100;
         change(&mut config);
         let shutdown = Shutdown::new();
@@ -382,8 +382,6 @@ fn spawn_member(folder: &Path) -> (KillOnDrop, SocketAddr) {
         assert!(child.0.try_wait().unwrap().is_none(), "{test} has ended");
         let listening = std::fs::read_to_string(folder.join("listening")).unwrap_or_default();
         if let Ok(address) = listening.parse() {
-            // The next process must use the same port, where the client looks for it.
-            std::fs::write(folder.join("listen"), listening).unwrap();
             return (child, address);
         }
         std::thread::sleep(Duration::from_millis(5));
@@ -394,7 +392,7 @@ fn spawn_member(folder: &Path) -> (KillOnDrop, SocketAddr) {
 async fn a_member_killed_under_load_loses_no_acknowledged_write() {
     const WRITERS: usize = 8;
     let folder = folder();
-    std::fs::write(folder.path().join("listen"), "127.0.0.1:0").unwrap();
+    std::fs::write(folder.path().join("listen"), ottla_testing::free_address()).unwrap();
     let (mut child, address) = spawn_member(folder.path());
     let client = connect(address).await;
     for round in 0..6 {

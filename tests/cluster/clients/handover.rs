@@ -127,7 +127,8 @@ impl Site {
 
     /// Registers broker 9, behind whose address is only the test. The client keeps it registered.
     async fn register(&self, listener: &str, takes_handovers: bool) -> (TcpListener, Client) {
-        let (socket, tree) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), self.tree().await);
+        let socket = TcpListener::bind(ottla_testing::free_address()).await.unwrap();
+        let tree = self.tree().await;
         let endpoints = vec![Endpoint {
             listener: listener.to_owned(),
             host: "127.0.0.1".to_owned(),

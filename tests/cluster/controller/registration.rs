@@ -17,8 +17,8 @@ use ottla_common::shutdown::Shutdown;
 use ottla_common::types::BrokerId;
 use ottla_metadata::config::BrokerConfig;
 use ottla_storage::dir::lock_files;
+use ottla_testing::free_address;
 use ottla_tests::brokers::Brokers;
-use ottla_tests::ports::free_port;
 use ottla_tests::process::broker_binary;
 
 /// The timeout for everything that a test waits for.
@@ -173,7 +173,7 @@ fn first_log_line(coordinator: &str, text: &str) -> String {
     let folder = ottla_testing::folder();
     let mut child = Command::new(broker_binary().unwrap())
         .args(["serve", "--id", "1", "--coordinators", coordinator])
-        .args(["--listen", &format!("127.0.0.1:{}", free_port())])
+        .args(["--listen", &free_address()])
         .arg("--dir")
         .arg(folder.path())
         .stdin(Stdio::null())
@@ -190,7 +190,7 @@ fn first_log_line(coordinator: &str, text: &str) -> String {
 
 #[test]
 fn a_broker_logs_which_coordinator_it_cannot_reach_and_why() {
-    let nobody = format!("127.0.0.1:{}", free_port());
+    let nobody = free_address();
     let line = first_log_line(&nobody, "waiting for the coordinator");
     assert!(line.contains("WARN") && line.contains(&nobody), "{line}");
     assert!(line.contains("refused") && line.contains("coordinator.connect"), "{line}");

@@ -21,7 +21,7 @@ use ottla_coordinator::storage::files::{FileOperation, Files, Verdict};
 use ottla_metadata::config::BrokerConfig;
 use ottla_operations::why::{Subject, WhyOptions, explain};
 use ottla_storage::dir::ownership::COORDINATORS_FILE;
-use ottla_tests::ports::free_port;
+use ottla_testing::free_address;
 use ottla_tests::process::{ottla_binary, printed, run};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -65,9 +65,8 @@ impl Drop for Members {
 
 impl Members {
     async fn start(ids: &[u64]) -> Self {
-        let address = || format!("127.0.0.1:{}", free_port());
         let member = |id| {
-            let (peer_address, client_address) = (address(), address());
+            let (peer_address, client_address) = (free_address(), free_address());
             (id, ConfiguredMember { peer_address, client_address, ..Default::default() })
         };
         let (addresses, dir) = ((1..=4).map(member).collect(), ottla_testing::folder());

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ottla_common::coordination::client::{Client, ClientConfig};
 use ottla_common::coordination::protocol::CreateMode;
-use ottla_tests::ports::free_port;
+use ottla_testing::free_address;
 use ottla_tests::process::{MemberProcess, coordinator_binary, ottla_binary, printed, run};
 use serde_json::Value;
 use tempfile::TempDir;
@@ -22,7 +22,7 @@ struct Four {
 
 impl Four {
     fn new() -> Self {
-        let mut peers: Vec<_> = (0..8).map(|_| format!("127.0.0.1:{}", free_port())).collect();
+        let mut peers: Vec<_> = (0..8).map(|_| free_address()).collect();
         let clients = peers.split_off(4);
         Self { peers, clients, dir: ottla_testing::folder() }
     }

@@ -9,7 +9,7 @@ use ottla_common::coordination::client::{Client, ClientConfig};
 use ottla_common::coordination::protocol::{
     Acl, CreateMode, Op, Request, Response, Stat, permission,
 };
-use ottla_tests::ports::free_port;
+use ottla_testing::free_address;
 use ottla_tests::process::{MemberProcess, coordinator_binary, ottla_binary, printed, run};
 use serde_json::Value;
 use tempfile::TempDir;
@@ -60,7 +60,7 @@ async fn client(address: &str) -> Client {
 
 impl Three {
     fn new() -> Self {
-        let mut peers: Vec<_> = (0..6).map(|_| format!("127.0.0.1:{}", free_port())).collect();
+        let mut peers: Vec<_> = (0..6).map(|_| free_address()).collect();
         let clients = peers.split_off(3);
         Self { peers, clients, dir: ottla_testing::folder() }
     }

@@ -8,7 +8,7 @@ use ottla_coordinator::server::{Config, Server};
 use ottla_metadata::config::BrokerConfig;
 use ottla_protocol::messages::describe_quorum::response::PartitionData;
 use ottla_protocol::messages::describe_quorum::{DescribeQuorumRequest, request};
-use ottla_tests::ports::free_port;
+use ottla_testing::free_address;
 use ottla_tests::process::DevProcess;
 use ottla_tests::raw::RawClient;
 
@@ -26,11 +26,6 @@ fn broker_config(dir: &std::path::Path, coordinator: &str) -> BrokerConfig {
         ("coordinator.session.timeout.ms", "500"),
     ];
     BrokerConfig::from_properties(properties).unwrap()
-}
-
-/// An address without a listener.
-fn free_address() -> String {
-    format!("127.0.0.1:{}", free_port())
 }
 
 #[tokio::test(flavor = "multi_thread")]

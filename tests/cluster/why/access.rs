@@ -68,7 +68,7 @@ async fn a_batch_is_too_large_and_a_producer_takes_an_id_for_each_record() {
 async fn no_broker_listens_at_the_advertised_address() {
     // The test holds the advertised port, and no broker is behind it.
     let nowhere = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (wrong, inside) = (nowhere.local_addr().unwrap(), ottla_tests::ports::free_port());
+    let (wrong, inside) = (nowhere.local_addr().unwrap(), ottla_testing::free_port());
     let listeners = format!("PLAINTEXT://127.0.0.1:{inside},OUTSIDE://127.0.0.1:0");
     let advertised = format!("PLAINTEXT://127.0.0.1:{inside},OUTSIDE://{wrong}");
     let properties = [

@@ -28,7 +28,7 @@ impl Trio {
         };
         let mut listeners = BTreeMap::new();
         for id in 1..=3 {
-            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let listener = TcpListener::bind(ottla_testing::free_address()).await.unwrap();
             trio.addresses.insert(id, listener.local_addr().unwrap());
             trio.folders.insert(id, ottla_testing::folder());
             listeners.insert(id, listener);

@@ -10,6 +10,7 @@ use ottla_common::coordination::client::{Client, ClientConfig, CoordinationClien
 use ottla_common::coordination::protocol::*;
 use ottla_common::shutdown::Shutdown;
 use ottla_common::types::{MemberId, SessionId, Zxid};
+use ottla_testing::free_address;
 use tempfile::TempDir;
 
 use super::four_letter::{answer_of, figures};
@@ -35,21 +36,14 @@ impl Trio {
 
     async fn with_request_timeout(request_timeout_ms: u64) -> Self {
         let folder = ottla_testing::folder();
-        let mut bound = Vec::new();
-        let mut free = || {
-            let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-            let address = listener.local_addr().unwrap().to_string();
-            bound.push(listener);
-            address
-        };
         let mut configs = BTreeMap::new();
         let mut members = BTreeMap::new();
         for id in 1..=3 {
             let mut config = Config::new(folder.path().join(format!("member-{id}")));
-            (config.member_id, config.listen) = (MemberId(id), free());
+            (config.member_id, config.listen) = (MemberId(id), free_address());
             (config.expiry_tick_ms, config.session_timeout_min_ms) = (5, 10);
             config.ensemble.peer_key = PeerKey("key".to_owned());
-            config.ensemble.peer_listen = free();
+            config.ensemble.peer_listen = free_address();
             // Machines that run tests may be busy.
             config.ensemble.election_timeout_ms = 1_000;
             config.ensemble.heartbeat_interval_ms = 100;
@@ -60,7 +54,6 @@ impl Trio {
             members.insert(MemberId(id), member);
             configs.insert(id, config);
         }
-        drop(bound);
         for config in configs.values_mut() {
             config.ensemble.members = members.clone();
         }
@@ -302,9 +295,7 @@ async fn a_member_that_was_restarted_at_another_address_is_shown_there() {
     let leader = trio.until_synced("2").await;
     let moved = if leader == 2 { 3 } else { 2 };
     trio.stop_one(moved).await;
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = listener.local_addr().unwrap().to_string();
-    drop(listener);
+    let address = free_address();
     trio.configs.get_mut(&moved).unwrap().ensemble.peer_listen.clone_from(&address);
     for config in trio.configs.values_mut() {
         let line = config.ensemble.members.get_mut(&MemberId(moved)).unwrap();

@@ -15,12 +15,6 @@ use crate::zoo_cfg;
 /// Between two attempts.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
-/// Free ports of the loopback address.
-fn free_ports<const COUNT: usize>() -> [u16; COUNT] {
-    let bound = [(); COUNT].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
-    bound.map(|listener| listener.local_addr().unwrap().port())
-}
-
 /// Starts a member from a `zoo.cfg` with these lines.
 async fn start(folder: &Path, id: u64, lines: &str) -> (RunningServer, Shutdown) {
     let folder = folder.join(id.to_string());
@@ -49,7 +43,8 @@ async fn client_of(server: &RunningServer) -> Client {
 #[tokio::test]
 async fn a_single_member_grows_by_reconfig_if_it_may_not_stand_alone() {
     let folder = ottla_testing::folder();
-    let [first_peer, first_client, second_peer, second_client] = free_ports();
+    let [first_peer, first_client, second_peer, second_client] =
+        [(); 4].map(|()| ottla_testing::free_port());
     let line = |id: u64, peer: u16, client: u16| {
         format!("server.{id}=127.0.0.1:{peer}:{peer}:participant;127.0.0.1:{client}")
     };
