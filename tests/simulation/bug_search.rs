@@ -19,18 +19,18 @@ pub struct Found {
     pub took: Duration,
 }
 
-/// Runs seeds until one fails or the time is over.
-pub fn search_for(bug: Bug, jobs: usize, timeout: Duration) -> Found {
+/// Runs the seeds from 1 to `count` until one fails.
+pub fn search_for(bug: Bug, jobs: usize, count: u64) -> Found {
     // The product makes this one itself, in builds with the feature `seeded-bugs`.
     EARLY_MEMBERSHIP_CHANGES.store(bug == Bug::EarlyMembershipChange, Ordering::SeqCst);
     let started = Instant::now();
     let summary = search(
         Search {
             first: 1,
-            count: u64::MAX / 2,
+            count,
             jobs,
             size: Size::Full,
-            until: Some(started + timeout),
+            until: None,
             failures_max: 1,
             bug: Some(bug),
         },

@@ -16,8 +16,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 #[derive(Parser)]
 #[command(name = "cargo dev sim")]
 struct Arguments {
-    /// Number of seeds to run
-    #[arg(long, default_value_t = 1_000)]
+    /// Number of seeds to run; with --seeded-bugs, the most that are tried for each bug
+    #[arg(long, default_value_t = 1_000, default_value_if("seeded_bugs", "true", "20000"))]
     seeds: u64,
     /// Run only this seed and print what happens in it
     #[arg(long)]
@@ -42,14 +42,11 @@ struct Arguments {
     small: bool,
     /// Switch on one deliberate bug after the other and report which invariant finds it (only in
     /// builds with the feature seeded-bugs, which `cargo dev sim` selects by itself)
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = ["seed", "first", "minutes", "small"])]
     seeded_bugs: bool,
     /// With --seeded-bugs: only the bugs whose names contain this text
     #[arg(long, default_value = "")]
     bug: String,
-    /// With --seeded-bugs: seconds to search for each bug
-    #[arg(long, default_value_t = 120)]
-    timeout: u64,
 }
 
 impl Arguments {
@@ -147,12 +144,11 @@ fn search_bugs(arguments: &Arguments) -> bool {
         eprintln!("this build lacks one of the deliberate bugs: run `cargo dev sim --seeded-bugs`");
         return false;
     }
-    let timeout = Duration::from_secs(arguments.timeout);
     let started = Instant::now();
     let (mut found, mut count) = (0, 0);
     println!("{:<26} {:<22} {:>6} {:>7} {:>8}", "bug", "found by", "seed", "seeds", "seconds");
     for bug in Bug::ALL.into_iter().filter(|one| one.name().contains(&arguments.bug)) {
-        let result = bug_search::search_for(bug, arguments.jobs(), timeout);
+        let result = bug_search::search_for(bug, arguments.jobs(), arguments.seeds);
         let failure = result.failure.as_ref();
         let by = failure.map_or("not found", |failure| failure.violation.invariant);
         let seed = failure.map_or(String::new(), |failure| failure.seed.to_string());

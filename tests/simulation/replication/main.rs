@@ -7,7 +7,7 @@ mod world;
 
 use std::fmt::Debug;
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use clap::Parser;
 
@@ -126,8 +126,8 @@ struct Arguments {
     /// Make the partition a mirror of another cluster
     #[arg(long, conflicts_with = "transactions")]
     mirrors: bool,
-    /// Number of seeds to run
-    #[arg(long, default_value_t = 1_000)]
+    /// Number of seeds to run; with --seeded-bugs, the most that are tried for each bug
+    #[arg(long, default_value_t = 1_000, default_value_if("seeded_bugs", "true", "20000"))]
     seeds: u64,
     /// Run only this seed and print what happens in it
     #[arg(long)]
@@ -136,14 +136,11 @@ struct Arguments {
     #[arg(long, default_value_t = 1)]
     first: u64,
     /// Switch on one deliberate bug after the other and report which invariant finds it
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = ["seed", "first"])]
     seeded_bugs: bool,
     /// Print at most this many of the last events of a failed seed
     #[arg(long, default_value_t = 60)]
     lines: usize,
-    /// With --seeded-bugs: seconds to search for each bug
-    #[arg(long, default_value_t = 60)]
-    timeout: u64,
 }
 
 fn main() -> ExitCode {
@@ -159,7 +156,7 @@ fn main() -> ExitCode {
 /// Does what the arguments ask for. Returns whether everything is as it should be.
 fn simulate<S: Simulation>(arguments: &Arguments) -> bool {
     if arguments.seeded_bugs {
-        search_bugs::<S>(Duration::from_secs(arguments.timeout))
+        search_bugs::<S>(arguments.seeds)
     } else if let Some(seed) = arguments.seed {
         replay::<S>(seed, arguments.lines)
     } else {
@@ -209,7 +206,7 @@ fn replay<S: Simulation>(seed: u64, lines: usize) -> bool {
     outcome.is_ok()
 }
 
-fn search_bugs<S: Simulation>(timeout: Duration) -> bool {
+fn search_bugs<S: Simulation>(seeds: u64) -> bool {
     let began = Instant::now();
     let mut found = 0;
     println!("{:<4} {:<26} {:<34} {:>6} {:>8}", "", "bug", "found by", "seed", "seconds");
@@ -217,7 +214,7 @@ fn search_bugs<S: Simulation>(timeout: Duration) -> bool {
         let started = Instant::now();
         let mut by = None;
         let mut seed = 0;
-        while by.is_none() && started.elapsed() < timeout {
+        while by.is_none() && seed < seeds {
             seed += 1;
             by = S::new(seed, Some(*bug)).run().err();
         }
