@@ -4,7 +4,6 @@ const { spawn, spawnSync } = require("node:child_process");
 const { once } = require("node:events");
 const fs = require("node:fs");
 const http = require("node:http");
-const net = require("node:net");
 const os = require("node:os");
 const path = require("node:path");
 const readline = require("node:readline");
@@ -65,13 +64,7 @@ async function startDev(...flags) {
   return dev;
 }
 
-async function freePort() {
-  const probe = net.createServer().listen(0, "127.0.0.1");
-  await once(probe, "listening");
-  const { port } = probe.address();
-  await once(probe.close(), "close");
-  return port;
-}
+const freePort = () => Number(run("python3", [path.join(__dirname, "../harness/servers/ports.py"), "1"]));
 
 const startConsole = (...flags) => server("console", "--listen", "127.0.0.1:0", ...flags);
 

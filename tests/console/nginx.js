@@ -9,7 +9,7 @@ const DOCUMENTED = fs.readFileSync(path.join(__dirname, "../../docs/operate/cons
 
 // `upstream` takes the place of the console's usual address. Returns the proxy's URL.
 async function startProxy(upstream) {
-  const address = `127.0.0.1:${await freePort()}`;
+  const address = `127.0.0.1:${freePort()}`;
   const folders = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"].map((name) => `${name}_temp_path ${scratch}/${name};`);
   const config = file(`nginx-${address}.conf`, `
     daemon off; master_process off; pid ${scratch}/nginx-${address}.pid; events {}

@@ -11,13 +11,8 @@ use_binaries "${1:-}"
 shift
 command -v npm >/dev/null || { echo "skipped: no npm on the PATH"; exit 77; }
 CHROMIUM=${CHROMIUM:-$(command -v chromium)} || { echo "skipped: no chromium on the PATH"; exit 77; }
-work=$SUITES_DIR/console
-if ! cmp -s "$here/package.json" "$work/installed"; then
-    mkdir -p "$work"
-    cp "$here/package.json" "$work"
-    (cd "$work" && npm install --silent --no-audit --no-fund && cp package.json installed)
-fi
-export CHROMIUM NODE_PATH=$work/node_modules PATH=$binaries:$PATH OTTLA_COMMAND_CONFIG=
+NODE_PATH=$(node_modules "$here")
+export CHROMIUM NODE_PATH PATH=$binaries:$PATH OTTLA_COMMAND_CONFIG=
 [ "${1:-}" != screenshots ] || exec node "$here/screenshots.js" "${@:2}"
 if [ "${1:-}" = keycloak ]; then
     command -v mvn >/dev/null || { echo "skipped: no mvn on the PATH"; exit 77; }

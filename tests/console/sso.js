@@ -19,7 +19,7 @@ const properties = (address, more) => [`bootstrap.servers=${address}`, "security
 
 // A console for a cluster that `startCluster` starts later: the provider must know the one, and the other needs the provider.
 async function startSite(name) {
-  const address = `127.0.0.1:${await freePort()}`;
+  const address = `127.0.0.1:${freePort()}`;
   const config = file(`${name}.properties`, properties(address, ["oidc.client.id=ottla-console", `oidc.client.secret=${SECRET}`]).join("\n"));
   const { console: direct, child } = await startConsole("--command-config", config, "--allow-changes");
   logs.push(child);
@@ -28,7 +28,7 @@ async function startSite(name) {
 
 // The administrator has a listener without a login.
 async function startCluster(site, ...more) {
-  const open = `127.0.0.1:${await freePort()}`;
+  const open = `127.0.0.1:${freePort()}`;
   const settings = [
     `listeners=PLAINTEXT://${open},SASL_PLAINTEXT://${site.address}`, "sasl.enabled.mechanisms=OAUTHBEARER",
     `sasl.oauthbearer.jwks.endpoint.url=${provider.keysUrl}`, `sasl.oauthbearer.expected.issuer=${issuer}`,
@@ -45,7 +45,7 @@ async function startCluster(site, ...more) {
 }
 
 before(async () => {
-  const port = await freePort();
+  const port = freePort();
   issuer = issuerAt(port);
   [main, grouped] = [await startSite("main"), await startSite("grouped")];
   proxy = NGINX && onLocalhost(await startProxy(main.direct));

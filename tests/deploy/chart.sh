@@ -11,7 +11,7 @@ tools=$SUITES_DIR/kubernetes
 PATH=$binaries:$PATH:$tools/bin
 if ! hash helm kubectl kube-apiserver etcd 2>/dev/null; then
     command -v micromamba >/dev/null || { echo "skipped: needs helm, kubectl, kube-apiserver and etcd, or micromamba"; exit 77; }
-    micromamba create -qy -p "$tools" -c conda-forge kubernetes-helm=4.2 kubernetes-{server,client}=1.34 etcd
+    micromamba create -qy -p "$tools" -c conda-forge kubernetes-helm=4.2.0 kubernetes-{server,client}=1.34.3 etcd=3.4.16
 fi
 environment=$(venv chart pyyaml)
 work=$(mktemp -d)

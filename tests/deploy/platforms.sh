@@ -32,9 +32,8 @@ macos() { # FLAG...
 }
 
 arm() {
-    local target=aarch64-unknown-linux-gnu packages=(gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user kcat)
-    dpkg -s "${packages[@]}" >/dev/null 2>&1 ||
-        { apt-get update -q && apt-get install -qy --no-install-recommends "${packages[@]}"; } >/dev/null
+    local target=aarch64-unknown-linux-gnu
+    debian_packages gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user kcat
     use_rust_for $target
     CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=aarch64-linux-gnu-gcc cargo build --quiet --locked --target $target -p ottla
     local folder=$CARGO_TARGET_DIR/emulated codec

@@ -7,7 +7,7 @@ pair, TARGET:ACCIDENT, to a copy of the cluster and starts the servers in any or
 that it acknowledged; or it must say why it cannot, and serve again once the accident is undone.
 
 Without --all or --only, a random sample of the pairs runs. Power cuts and full disks need root, and are reported as
-skipped without it.
+skipped without it, with exit status 77.
 """
 
 import argparse
@@ -88,7 +88,7 @@ def command_for(arguments, one):
 
 
 def run_cases(arguments, cases, base):
-    """Returns the number of failures."""
+    """Returns the exit status."""
     runnable, failures, cpu_seconds = [], [], 0
     for one in cases:
         if lack := one.accident.lacks():
@@ -110,7 +110,7 @@ def run_cases(arguments, cases, base):
         print(f"\nfailed: {failure}")
     print(f"\naccidents: {len(runnable) - len(failures)} passed, {len(failures)} failed, {len(cases) - len(runnable)} skipped "
           f"(seed {arguments.seed}, {cpu_seconds:.0f} CPU s)")
-    return len(failures)
+    return 1 if failures else 77 if len(runnable) < len(cases) else 0
 
 
 def main():
@@ -119,7 +119,8 @@ def main():
     print(f"seed {arguments.seed}", flush=True)
     base = tempfile.mkdtemp(prefix="accidents-")
     try:
-        possible = targets.pairs(build_templates(arguments, base))
+        templates = build_templates(arguments, base)
+        possible = targets.pairs(templates)
         selected = select(arguments, sorted(possible))
         if arguments.list:
             for pair in selected:
@@ -127,7 +128,8 @@ def main():
             print(f"{len(selected)} pairs")
             return 0
         cases = [case.Case(arguments.seed, pair, possible[pair]) for pair in selected]
-        return 1 if run_cases(arguments, cases, base) else 0
+        lacks_a_stop = not arguments.stop and len(templates) < len(template.STOPS)
+        return run_cases(arguments, cases, base) or (77 if lacks_a_stop else 0)
     except Failed as failed:
         return f"error: {failed}"
     finally:

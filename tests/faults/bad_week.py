@@ -134,7 +134,7 @@ def run(arguments):
         print_pauses(arguments.pauses or FAULTS, passed, failed)
     print(f"\nbad week: {len(episodes) - len(failed)} passed, {len(failed)} failed, {len(planned) - len(episodes)} not run "
           f"(seed {arguments.seed})")
-    return 1 if failed else 77 if planned and not episodes else 0
+    return 1 if failed else 77 if len(episodes) < len(planned) else 0
 
 
 def main():

@@ -2,7 +2,7 @@
 """Injects faults into three brokers under load and checks every acknowledged record.
 
 usage: brokers.py [--binaries FOLDER] [--cells NAME…] [--rounds N] [--seed N] [--outage SECONDS] [--busy]
-                  [--secure] [--keep FOLDER] [--list]
+                  [--patient] [--secure] [--keep FOLDER] [--list]
 
 FOLDER holds `ottla`, `ottla-broker`, `ottla-coordinator` and `replication-load` (a target folder). Three
 coordinators and three brokers run as processes, each in its own network namespace where possible
@@ -17,7 +17,7 @@ more, and the replicas' logs are compared byte for byte.
 In the cells `transactions-…`, real clients run transactions instead (`transactions/`).
 
 Network namespaces need root and iproute2; power cuts and disk faults need root and loop devices. Cells
-whose requirements are missing are skipped and reported as such.
+whose requirements are missing are skipped and reported as such, and the exit status is 77.
 """
 
 import argparse
@@ -40,6 +40,8 @@ from servers.cluster import NODES, PARTITIONS, TOPIC, Cluster
 from servers.load import Load
 
 PLACES = [(kind, node) for kind in ("coordinator", "broker") for node in NODES]
+# With --patient: a broker that waits for a processor must not lose its session or its place in the ISR.
+PATIENT = {"coordinator.session.timeout.ms": 6000, "replica.lag.time.max.ms": 9000}
 DISK_SIZE = 256 << 20
 HEAD = ["fault", "rounds", "acknowledged", "lost", "duplicated", "out of order", "anomalies",
         "replicas that differ", "gap, median ms", "gap, longest ms", "new leader, median s",
@@ -58,7 +60,7 @@ def build(cell, arguments, stack):
         os.mkdir(folder)
         disks[kind, node] = power_cut.Disk(folder, DISK_SIZE)
         stack.callback(disks[kind, node].close)
-    cluster = Cluster(arguments.binaries, base, net, disks, arguments.secure)
+    cluster = Cluster(arguments.binaries, base, net, disks, arguments.secure, PATIENT if arguments.patient else None)
     cluster.outage_s = arguments.outage
     if arguments.keep:
         os.makedirs(arguments.keep, exist_ok=True)
@@ -164,6 +166,9 @@ def main():
                              "(default: %(default)s)")
     parser.add_argument("--busy", action="store_true",
                         help="allow gaps ten times as long, for a machine that does other work")
+    parser.add_argument("--patient", action="store_true",
+                        help="give the brokers timeouts three times as long, for unoptimized programs; short faults then "
+                             "cause no election")
     parser.add_argument("--secure", action="store_true",
                         help="use TLS, logins and an authorizer, as `ottla secure init` sets them up")
     parser.add_argument("--keep", metavar="FOLDER", help="write the servers' logs to this folder")
@@ -202,7 +207,7 @@ def main():
         print(f"failed: {each}")
     failed = len(arguments.cells) - len(left_out) - passed
     print(f"brokers: {passed} passed, {failed} failed")
-    sys.exit(1 if failed else 0)
+    sys.exit(1 if failed else 77 if left_out else 0)
 
 
 if __name__ == "__main__":

@@ -16,17 +16,49 @@ use_binaries() { # FOLDER
 }
 
 # Prints the folder of a Python environment with these packages, which it installs unless that was done before.
+# pins/NAME.txt has their versions and those of their dependencies. If it is missing, the newest are written there.
 venv() { # NAME PACKAGE...
-    local folder=$SUITES_DIR/$1/venv
+    local folder=$SUITES_DIR/$1/venv pins=$top/tests/harness/pins/$1.txt
     shift
     mkdir -p "$folder" || return
     (
         flock 9
-        [ "$(cat "$folder/packages" 2>/dev/null)" != "$*" ] || exit 0
-        python3 -m venv "$folder" && "$folder/bin/python" -m pip install -q --disable-pip-version-check "$@" &&
-            echo "$*" >"$folder/packages"
+        wanted() { echo "$*" && cat "$pins"; }
+        [ "$(cat "$folder/packages" 2>/dev/null)" != "$(wanted "$@" 2>&1)" ] || exit 0
+        pip=("$folder/bin/python" -m pip --disable-pip-version-check)
+        python3 -m venv --clear "$folder" || exit
+        if [ -f "$pins" ]; then
+            "${pip[@]}" install -q --no-compile --constraint "$pins" "$@" || exit
+        else
+            "${pip[@]}" install -q --no-compile "$@" && "${pip[@]}" freeze >"$pins" || exit
+        fi
+        wanted "$@" >"$folder/packages"
     ) 9>"$folder.lock" >&2 || return
     echo "$folder"
+}
+
+# Prints a folder for $NODE_PATH with what the package-lock.json in FOLDER names, which it installs unless that was done
+# before.
+node_modules() { # FOLDER
+    local folder
+    folder=$SUITES_DIR/npm/$(basename "$(realpath "$1")")
+    mkdir -p "$folder" || return
+    (
+        flock 9
+        ! cmp -s "$1/package-lock.json" "$folder/installed" || exit 0
+        cp "$1"/package{,-lock}.json "$folder" && cd "$folder" &&
+            npm ci --loglevel error --no-audit --no-fund --ignore-scripts && cp package-lock.json installed
+    ) 9>"$folder.lock" >&2 || return
+    echo "$folder/node_modules"
+}
+
+# Installs these Debian packages, unless they are there. That needs root.
+debian_packages() { # PACKAGE...
+    [ "$(dpkg-query --show --showformat '${db:Status-Status}\n' "$@" 2>&1 | sort -u)" != installed ] || return 0
+    {
+        apt-get update -q || true
+        DEBIAN_FRONTEND=noninteractive apt-get install -qy --no-install-recommends -o DPkg::Lock::Timeout=300 "$@"
+    } >/dev/null || { echo "cannot install the packages $*" >&2; return 1; }
 }
 
 # Downloads a crate and prints the folder of its sources.

@@ -12,7 +12,6 @@ import random
 import re
 import select
 import signal
-import socket
 import subprocess
 import sys
 import tempfile
@@ -64,20 +63,11 @@ def comparable(lines):
     return sorted(result)
 
 
-def is_free(port):
-    with socket.socket() as probe:
-        try:
-            probe.bind(("127.0.0.1", port))
-        except OSError:
-            return False
-    return True
-
-
 def free_prefixes(count):
     """Numbers that give a free port when 1, 2 or 3 is appended."""
     candidates = list(range(ports.FIRST // 10, ports.LAST // 10))
     random.SystemRandom().shuffle(candidates)
-    free = (str(prefix) for prefix in candidates if all(is_free(prefix * 10 + id) for id in (1, 2, 3)))
+    free = (str(prefix) for prefix in candidates if all(ports.is_free(prefix * 10 + id) for id in (1, 2, 3)))
     return [next(free) for _ in range(count)]
 
 

@@ -16,10 +16,8 @@ trap stop EXIT
 mkdir -p "$keep"
 export KAFKA_TIER=1
 
-# Kafka listens on $port, and its controller on $port + 10000.
-is_taken() { (exec 3<>"/dev/tcp/127.0.0.1/$1") 2>/dev/null; }
-port=$((RANDOM % 9000 + 11000))
-while is_taken "$port" || is_taken "$((port + 10000))"; do port=$((port + 1)); done
+read -r port KAFKA_CONTROLLER_PORT < <(free_ports 2)
+export KAFKA_CONTROLLER_PORT
 
 start_kafka() { "$kafka" start "$port" "$work/kafka" "$@" >/dev/null; } # [key=value]...
 stop_kafka() { "$kafka" stop "$work/kafka"; }

@@ -21,12 +21,12 @@ in_python() { # ENVIRONMENT PACKAGE SCRIPT [ARGUMENT]
 }
 
 build_rdkafka() { # FOLDER
-    mkdir -p "$1/src" && cp -p "$here/first_calls.rs" "$1/src/main.rs" || return
+    mkdir -p "$1/src" && cp -p "$here/first_calls.rs" "$1/src/main.rs" && cp "$here/first_calls.lock" "$1/Cargo.lock" || return
     printf '%s\n' '[package]' 'name = "first_calls"' 'version = "0.0.0"' 'edition = "2024"' '[workspace]' '[dependencies]' \
         'futures-executor = "0.3"' 'rdkafka = { version = "=0.39.0", default-features = false, features = ["ssl"] }' >"$1/Cargo.toml"
     # The crate always optimizes librdkafka, which takes long. The last -O counts.
     printf '#!/bin/sh\nexec cc "$@" -O0 -g0\n' >"$1/cc" && chmod +x "$1/cc" || return
-    (cd "$1" && CC=$1/cc CARGO_TARGET_DIR=$1/target CARGO_PROFILE_DEV_DEBUG=false CARGO_INCREMENTAL=0 cargo build --quiet)
+    (cd "$1" && CC=$1/cc CARGO_TARGET_DIR=$1/target CARGO_PROFILE_DEV_DEBUG=false CARGO_INCREMENTAL=0 cargo build --quiet --locked)
 }
 
 client() {
@@ -39,10 +39,8 @@ client() {
     kafka-python-2) in_python kafka_python_2 kafka-python==2.2.15 first_calls.py ;;
     kafka-python-3) in_python kafka_python_3 kafka-python==3.0.12 first_calls.py ;;
     kafkajs)
-        local work=$SUITES_DIR/bootstrap-node
-        mkdir -p "$work" && cp "$here/../node/package.json" "$work" || return
-        [ -d "$work/node_modules/kafkajs" ] || (cd "$work" && npm install --silent --no-audit --no-fund) || return
-        NODE_PATH=$work/node_modules on_new_cluster node "$here/first_calls.js"
+        local modules
+        modules=$(node_modules "$here/../node") && NODE_PATH=$modules on_new_cluster node "$here/first_calls.js"
         ;;
     franz-go | sarama)
         GOPATH=$SUITES_DIR/go/path GOCACHE=$SUITES_DIR/go/cache GOFLAGS=-modcacherw \

@@ -7,6 +7,7 @@
 # usage: run.sh FOLDER                       short forms of all
 #        run.sh FOLDER PROGRAM [OPTION…]     one program for longer; PROGRAM --help lists the options. By default
 #                                            `streams` kills every 20 s for 10 minutes, `connect` copies 100000 lines
+# $OTTLA_FIRST_SEED sets the seed of the random choices.
 # FOLDER has `ottla`, `ottla-broker` and `ottla-coordinator`.
 # Downloads the programs from Maven Central into $SUITES_DIR (default: target/suites). Needs a JDK (17 or later) and mvn.
 set -euo pipefail
@@ -25,9 +26,10 @@ jars_of() { # PROGRAM
 }
 
 run() { # PROGRAM [OPTION…]
-    local jars
+    local jars seed=()
+    [[ $1 = standby || -z ${OTTLA_FIRST_SEED:-} ]] || seed=(--seed "$OTTLA_FIRST_SEED")
     jars=$(jars_of "$1") || exit $?
-    "$here/$1.py" "$binaries" "$jars/*" "${@:2}"
+    "$here/$1.py" "$binaries" "$jars/*" "${seed[@]}" "${@:2}"
 }
 
 if [ $# -gt 1 ]; then

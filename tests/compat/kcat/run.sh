@@ -4,10 +4,7 @@
 # Installs kcat with apt-get if it is missing, which needs root.
 set -u
 . "$(dirname "$0")/../../harness/suite.sh"
-if ! command -v kcat >/dev/null; then
-  { apt-get update -q && apt-get install -qy kcat; } >/dev/null 2>&1
-  command -v kcat >/dev/null || { echo "kcat is missing and cannot be installed"; exit 1; }
-fi
+command -v kcat >/dev/null || debian_packages kcat || exit 1
 use_broker "${1:-}"
 topic=probe$RANDOM passed=0 failed=0
 timeouts=(-X socket.timeout.ms=4000 -X message.timeout.ms=6000)

@@ -37,6 +37,7 @@ shown() { # KIND of output
         -e '/^\t?(Caused by: |Suppressed: |java\.util\.concurrent\.)/d' -e '/^ \(org\.apache\.kafka\.tools\./d' \
         -e 's/[0-9]+ ms ago/N ms ago/g' -e 's/\b1[78][0-9]{11}\b/TIME/g' -e 's/[ \t]+/ /g' -e 's/ $//' \
         -e 's/^(__consumer_offsets:[0-9]+):[0-9]+$/\1:N/' -e 's/^([0-9]+ [^ ]+) .* Observer$/\1 Observer/' \
+        -e 's/^([0-9]+ [^ ]+) [0-9]+ (.* Leader)$/\1 N \2/' \
         -e 's/([A-Z][A-Za-z]+ [0-9]+ TIME) [0-9]+/\1 N/' |
         if [ "$1" = unordered ]; then sort; else cat; fi
 }

@@ -134,10 +134,9 @@ run_go() {
 run_kafkajs() {
     need npm
     expect kafkajs $everyone OAUTHBEARER
-    mkdir -p "$SUITES_DIR/node"
-    cp "$here/../node/package.json" "$SUITES_DIR/node"
-    [ -d "$SUITES_DIR/node/node_modules/kafkajs" ] || (cd "$SUITES_DIR/node" && npm install --silent --no-audit --no-fund)
-    NODE_PATH=$SUITES_DIR/node/node_modules KAFKAJS_NO_PARTITIONER_WARNING=1 timeout 240 node "$here/logins.js"
+    local modules
+    modules=$(node_modules "$here/../node") || return
+    NODE_PATH=$modules KAFKAJS_NO_PARTITIONER_WARNING=1 timeout 240 node "$here/logins.js"
 }
 
 kcat_login() { # NAME TOPIC ARGUMENT...

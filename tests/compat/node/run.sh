@@ -6,13 +6,10 @@
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 . "$here/../../harness/suite.sh"
-work=$SUITES_DIR/node
 command -v npm >/dev/null || { echo "skipped: no npm on the PATH"; exit 77; }
+NODE_PATH=$(node_modules "$here")
 use_broker "${1:-}"
-mkdir -p "$work"
-cp "$here"/{package.json,roundtrip.js,transactions.js} "$work"
-cd "$work"
-[ -d node_modules/kafkajs ] || npm install --silent --no-audit --no-fund
-export KAFKAJS_NO_PARTITIONER_WARNING=1
+cd "$here"
+export NODE_PATH KAFKAJS_NO_PARTITIONER_WARNING=1
 timeout 150 node roundtrip.js "$address"
 timeout 150 node transactions.js "$address"

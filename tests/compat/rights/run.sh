@@ -17,7 +17,7 @@ plain='org.apache.kafka.common.security.plain.PlainLoginModule required username
 scram='org.apache.kafka.common.security.scram.ScramLoginModule required;'
 # The controller's listener has no login, so the broker is anonymous there.
 start_kafka "${same[@]}" \
-    "listeners=SASL_PLAINTEXT://127.0.0.1:$port,CONTROLLER://127.0.0.1:$((port + 10000))" \
+    "listeners=SASL_PLAINTEXT://127.0.0.1:$port,CONTROLLER://127.0.0.1:$KAFKA_CONTROLLER_PORT" \
     "advertised.listeners=SASL_PLAINTEXT://127.0.0.1:$port" \
     listener.security.protocol.map=SASL_PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT \
     inter.broker.listener.name=SASL_PLAINTEXT sasl.mechanism.inter.broker.protocol=PLAIN \

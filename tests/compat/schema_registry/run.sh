@@ -23,13 +23,8 @@ run_python() {
 }
 
 run_javascript() {
-    cp "$here/serializers.js" "$work" || return
-    cmp -s "$here/package.json" "$work/installed.json" || {
-        cp "$here/package.json" "$work" &&
-            (cd "$work" && npm install --silent --no-audit --no-fund --ignore-scripts) &&
-            cp "$here/package.json" "$work/installed.json"
-    } || return
-    timeout 240 node "$work/serializers.js" "$registry"
+    local modules
+    modules=$(node_modules "$here") && NODE_PATH=$modules timeout 240 node "$here/serializers.js" "$registry"
 }
 
 run_go() {

@@ -4,9 +4,7 @@ import collections
 import glob
 import json
 import os
-import random
 import shlex
-import socket
 import ssl
 import subprocess
 import sys
@@ -17,6 +15,7 @@ from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, Topi
 
 import anonymous
 from servers import Failed, Process, until
+from servers.ports import free_port
 
 HOSTS = ("127.0.0.1", "127.0.0.2", "127.0.0.3")
 TOPIC, PARTITIONS = "load", 3
@@ -30,25 +29,11 @@ GREETINGS = {
 }
 
 
-def free_port():
-    """A port that is free on all hosts, below those that the system gives to clients."""
-    while True:
-        port = random.randrange(11000, 30000)
-        try:
-            for host in HOSTS:
-                socket.create_server((host, port)).close()
-            return port
-        except OSError:
-            pass
-
-
 class Cluster:
     def __init__(self, binaries, base):
         self.program, self.base, self.dir = os.path.join(binaries, "ottla"), base, os.path.join(base, "secure")
         self.authority = os.path.join(self.dir, "ca.pem")
-        self.ports = {}
-        while len(set(self.ports.values())) < len(GREETINGS):
-            self.ports = {kind: free_port() for kind in GREETINGS}
+        self.ports = {kind: free_port(HOSTS) for kind in GREETINGS}
         self.servers = []
 
     def run(self, *arguments, config=None):

@@ -20,7 +20,8 @@ def program():
     folder = os.path.join(os.environ["SUITES_DIR"], "minio")
     if not os.path.exists(f"{folder}/bin/minio"):
         try:
-            subprocess.run(["micromamba", "create", "-qy", "-p", folder, "-c", "conda-forge", "minio-server"], check=True)
+            package = "minio-server=2025.01.20.14.49.07"
+            subprocess.run(["micromamba", "create", "-qy", "-p", folder, "-c", "conda-forge", package], check=True)
         except FileNotFoundError:
             raise Failed("micromamba is needed, to install MinIO") from None
     return f"{folder}/bin/minio"

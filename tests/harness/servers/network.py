@@ -26,8 +26,9 @@ class Loopback:
         self.ports = {}
 
     def address(self, kind, node, port):
-        found = self.ports.setdefault((kind, node, port), free_port())
-        return f"127.0.0.1:{found}"
+        if (kind, node, port) not in self.ports:
+            self.ports[kind, node, port] = free_port()
+        return f"127.0.0.1:{self.ports[kind, node, port]}"
 
     def command(self, _place, command):
         return command
