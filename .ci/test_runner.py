@@ -142,6 +142,15 @@ class Gate(Repository):
         self.commit()
         self.expect(self.start("--slow", "--seed", "7"), 1, "red")
         self.assertIn(".ci/run --seed 7 red", self.expect(self.start(), 0, "test"))
+        self.write(".ci/results.tsv", "<<<<<<< HEAD\n")
+        self.assertIn("results.tsv:1 is no result", self.expect(self.start(), 0, "test"))
+
+    def test_a_change_that_is_taken_back_during_the_run_still_counts(self) -> None:
+        self.step("gate", "edit", "echo edited >one/file", phase=1)
+        self.step("gate", "undo", ": >one/file", phase=2)
+        self.commit()
+        self.expect(self.start(), 0, "edit undo")
+        self.assertFalse((self.top / "target/gate-passed").exists())
 
 
 class Slow(Repository):
@@ -157,6 +166,7 @@ class Slow(Repository):
         process.send_signal(signal.SIGTERM)
         self.expect(process, 143, "red lacks green long")
         self.assertTrue((self.top / "target/cleaned").exists())
+        self.assertEqual(list(json.loads((self.top / "target/ci/stopped.json").read_text())), ["long"])
         until(lambda: has_ended(int((self.top / "target/child").read_text())))
         self.assertEqual(self.results(), {"red": f"failed {commit}", "lacks": f"skipped {commit}", "green": f"passed {commit}"})
         self.commit()
@@ -180,6 +190,20 @@ class Slow(Repository):
         self.assertEqual(process.returncode, 0)
         self.assertFalse((self.top / ".ci/results.tsv").exists())
 
+    def test_a_step_that_was_stopped_does_not_take_the_time_of_every_run(self) -> None:
+        self.step("slow", "long", HANGS)
+        self.step("slow", "short")
+        self.commit()
+        self.write("target/ci/stopped.json", '{"long": 3500}')
+        self.expect(self.start("--slow", "--minutes", "60"), 0, "short")
+
+    def test_a_skip_does_not_replace_a_failure(self) -> None:
+        self.step("slow", "power", "[ -e target/tried ] && exit 77; touch target/tried; false")
+        commit = self.commit()[:10]
+        self.expect(self.start("--slow"), 1, "power")
+        self.expect(self.start("--slow"), 0, "power")
+        self.assertEqual(self.results(), {"power": f"failed {commit}"})
+
     def test_changed_runs_what_watches_a_file_until_it_has_passed_on_it(self) -> None:
         self.step("slow", "first")
         self.step("slow", "second", watches=["two"])
@@ -189,6 +213,7 @@ class Slow(Repository):
         self.expect(self.start("--changed"), 0, "second both")
         self.assertEqual(self.results()["both"], f"passed {base[:10]}+")
         self.commit()
+        self.assertIn("--since", self.expect(self.start("--changed"), 2, ""))
         self.expect(self.start("--changed", "--since", base, "second"), 0, "second")
         self.write("other", "")
         self.expect(self.start("--changed", "--since", base), 0, "both")

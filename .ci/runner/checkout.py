@@ -22,10 +22,6 @@ class Checkout:
     def head(self) -> str | None:
         return self.git("rev-parse", "--verify", "HEAD")
 
-    def clean_head(self) -> str | None:
-        """The commit, if the working tree is exactly that."""
-        return self.head() if self.git("status", "--porcelain", "--untracked-files=normal") == "" else None
-
     def changed_since(self, commit: str) -> list[str] | None:
         """The files that differ from a commit, or None if the commit is unknown. Recording a result is no change."""
         tracked = self.git("diff", "--name-only", "--no-renames", "-z", "--end-of-options", f"{commit}^{{commit}}", "--")
@@ -34,6 +30,21 @@ class Checkout:
             return None
         return [file for file in f"{tracked}\0{new}".split("\0") if file not in ("", RESULTS)]
 
-    def base(self) -> str:
-        """Where the current work began: the last commit that the upstream branch has, or else the newest one."""
-        return self.git("merge-base", "HEAD", "@{upstream}") or "HEAD"
+    def base(self) -> str | None:
+        """Where the current work began: the last commit that the upstream branch has, or else that of uncommitted work."""
+        return self.git("merge-base", "HEAD", "@{upstream}") or ("HEAD" if self.changed_since("HEAD") else None)
+
+
+class Watch:
+    """Whether a run has tested one commit. A difference counts from when it is seen: the programs may have it."""
+
+    def __init__(self, checkout: Checkout) -> None:
+        self.checkout, self.commit, self.is_clean = checkout, checkout.head(), True
+        self.look()
+
+    def look(self) -> None:
+        self.is_clean &= self.commit is not None and self.checkout.changed_since(self.commit) == []
+
+    def label(self) -> str:
+        """The name of the working tree in a record."""
+        return (self.commit or "unknown")[:10] + ("" if self.is_clean else "+")

@@ -12,7 +12,7 @@ import time
 from pathlib import Path
 
 from . import gate, results, slow, steps, tools
-from .checkout import RESULTS, Checkout
+from .checkout import RESULTS, Checkout, Watch
 from .lanes import Lanes
 from .steps import Refusal, Step, Table
 
@@ -70,6 +70,8 @@ def select(arguments: argparse.Namespace, table: Table, checkout: Checkout) -> l
     chosen = steps.matching(table.slow, patterns)
     if arguments.changed:
         base = checkout.base() if arguments.since is None else arguments.since
+        if base is None:
+            raise Refusal("all is committed and this branch has no upstream; name the commit before your work with --since")
         files = checkout.changed_since(base)
         if files is None:
             raise Refusal(f"git does not know the commit {base}")
@@ -117,7 +119,7 @@ def run(arguments: argparse.Namespace, chosen: list[Step], table: Table, checkou
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             raise Refusal("another .ci/run is running in this checkout") from None
-        commit = checkout.clean_head()
+        watch = Watch(checkout)
         if is_whole_gate:
             passed.unlink(missing_ok=True)
         lanes = Lanes(checkout.top, logs, tools.prepare(table.rust), began + 60 * (arguments.minutes or math.inf))
@@ -125,16 +127,16 @@ def run(arguments: argparse.Namespace, chosen: list[Step], table: Table, checkou
         if in_gate := [step for step in chosen if step.phase]:
             in_gate = gate.with_prerequisites(in_gate, table, given is not None)
             seed = gate.SEED if arguments.seed is None else arguments.seed
-            is_green = gate.run(in_gate, lanes, given or target / "debug", seed)
+            is_green = gate.run(in_gate, lanes, given or target / "debug", seed, watch)
         if others := [step for step in chosen if not step.phase]:
             seed = random.randrange(1, 1 << 30) if arguments.seed is None else arguments.seed
             print(f"seed {seed}")
             is_green &= slow.SlowRun(table, checkout, lanes, seed, given or target / "ci/bin", not given).run(others)
         if is_whole_gate or others:
-            print("", *results.summary(results.read(checkout.top / RESULTS, table.slow), table.slow), sep="\n")
+            print("", *results.summary(checkout.top / RESULTS, table.slow), sep="\n")
         if is_whole_gate and is_green:
-            if commit and commit == checkout.clean_head():
-                passed.write_text(f"{commit}\n")
+            if watch.is_clean:
+                passed.write_text(f"{watch.commit}\n")
             else:
                 print("target/gate-passed is not written: the working tree was not that of one commit")
     ended = [outcome.result for outcome in lanes.outcomes]
@@ -152,12 +154,14 @@ def main() -> int:
         table = steps.read(checkout.top)
         chosen = select(arguments, table, checkout)
         if arguments.list:
-            signal.signal(signal.SIGPIPE, signal.SIG_DFL)
             for step in chosen:
                 kind = f"phase {step.phase}" if step.phase else "slow" if step in table.slow else "setup"
                 print(f"{kind:<8} {step.name:<24} {step.limit_s:>5} s  {step.run}")
             return 0
         return run(arguments, chosen, table, checkout) if chosen else 0
+    except BrokenPipeError:
+        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
+        return 128 + signal.SIGPIPE
     except Refusal as refusal:
         print(f".ci/run: {refusal}", file=sys.stderr)
         return 2

@@ -2,6 +2,7 @@
 
 from pathlib import Path
 
+from .checkout import Watch
 from .job import Outcome
 from .lanes import Lanes, report
 from .steps import Step, Table
@@ -21,7 +22,7 @@ def is_red(outcome: Outcome) -> bool:
     return outcome.result == "failed" or (outcome.result == "skipped" and not outcome.step.may_skip)
 
 
-def run(steps: list[Step], lanes: Lanes, binaries: Path, seed: int) -> bool:
+def run(steps: list[Step], lanes: Lanes, binaries: Path, seed: int, watch: Watch) -> bool:
     """Returns whether all steps ran, and none is red. After a red step no other starts."""
     outcomes: list[Outcome] = []
     variables = {"binaries": str(binaries), "seed": str(seed)}
@@ -29,6 +30,7 @@ def run(steps: list[Step], lanes: Lanes, binaries: Path, seed: int) -> bool:
         chosen = [step for step in steps if step.phase == phase]
         for outcome in lanes.run(chosen, variables, lambda _: not any(map(is_red, outcomes))):
             outcomes.append(outcome)
+            watch.look()
     red = list(filter(is_red, outcomes))
     report(outcomes, red, "" if seed == SEED else f"--seed {seed} ")
     ended = [outcome.step for outcome in outcomes if outcome.result != "stopped"]

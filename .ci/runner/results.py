@@ -26,7 +26,7 @@ HEAD = "\t".join(field.name for field in fields(Record))
 def read(path: Path, steps: list[Step]) -> dict[str, Record]:
     """The records of these steps."""
     records = {}
-    for number, line in enumerate(path.read_text("utf-8-sig").splitlines() if path.exists() else [], 1):
+    for number, line in enumerate(path.read_text("utf-8-sig", "replace").splitlines() if path.exists() else [], 1):
         if not line.strip() or line == HEAD:
             continue
         try:
@@ -44,8 +44,12 @@ def write(path: Path, records: dict[str, Record]) -> None:
     draft.replace(path)
 
 
-def summary(records: dict[str, Record], steps: list[Step]) -> list[str]:
+def summary(path: Path, steps: list[Step]) -> list[str]:
     """How the slow steps stand: each that is red or skipped, the counts, and the oldest pass."""
+    try:
+        records = read(path, steps)
+    except Refusal as refusal:
+        return [f"the results of the slow steps are unknown: {refusal}"]
     lines = [
         f"{record.result} on {record.commit}: .ci/run --seed {record.seed} {record.step}"
         for record in records.values()

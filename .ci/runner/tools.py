@@ -5,7 +5,8 @@ import subprocess
 
 # The tests read these. They would change seeds and sizes, or send a suite to somebody's own cluster.
 REMOVED_PREFIXES = ("OTTLA_", "PROPTEST_")
-REMOVED = {"BROKER", "BROKER_DATA", "BROKERS", "BOOTSTRAP", "COORDINATORS", "MODES", "ONLY", "PARTS", "QUICK", "RECORDS", "TESTS"}
+REMOVED = {"BOOTSTRAP", "BROKER", "BROKER_DATA", "BROKERS", "COORDINATORS", "SERVER_COMMAND"}
+REMOVED |= {"FIXTURE", "MODES", "ONLY", "PARTS", "QUICK", "RECORD", "RECORDS", "RESUME", "TESTS"}
 KEPT = {"OTTLA_JAVA_LIBS"}
 
 
