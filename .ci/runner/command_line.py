@@ -29,7 +29,7 @@ variables:
   OTTLA_BINARIES  a folder of built programs, which named and slow steps then use; no result is recorded
   SUITES_DIR      the folder for downloads and builds of foreign code (default: target/suites)
 
-Needs Linux, Rust, a C compiler, Python 3.11 with venv, a JDK with mvn, Go and Node.js; the slow steps also a C++
+Needs Linux, Rust, a C compiler, Python 3.11 with venv, a JDK with mvn, and Node.js; the slow steps also Go, a C++
 compiler, cmake and micromamba. It installs the rest with apt-get. The steps' output is kept in target/ci/logs."""
 
 

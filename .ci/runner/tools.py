@@ -26,8 +26,6 @@ def prepare(rust: str) -> dict[str, str]:
         for name, value in os.environ.items()
         if name in KEPT or not (name in REMOVED or name.startswith(REMOVED_PREFIXES))
     }
-    # Huge pages for rustc's allocator. Compiling takes a fifth less time; Ottla's allocator does not read this.
-    environment.setdefault("MALLOC_CONF", "thp:always,metadata_thp:always")
     # Each Rust brings new warnings, and warnings are errors.
     if not (output("rustc --version", environment) or "").startswith(f"rustc {rust} "):
         print(f"selecting Rust {rust} with rustup")

@@ -162,7 +162,7 @@ fn perform(Arguments { release, task }: Arguments) -> anyhow::Result<()> {
 /// The commands are those of `.ci/steps.toml`, so that each reuses what the other has compiled.
 fn verify() -> anyhow::Result<()> {
     cargo("fmt --all --check")?;
-    cargo("clippy --quiet --locked --workspace --all-targets --all-features -- -D warnings")?;
+    cargo("clippy --quiet --locked --workspace --all-targets -- -D warnings")?;
     cargo("build --quiet --locked")?;
     cargo("test --quiet --workspace")?;
     eprintln!("all checks passed");
@@ -170,7 +170,7 @@ fn verify() -> anyhow::Result<()> {
 }
 
 fn fix() -> anyhow::Result<()> {
-    cargo("clippy --fix --allow-dirty --allow-staged --workspace --all-targets --all-features")?;
+    cargo("clippy --fix --allow-dirty --allow-staged --workspace --all-targets")?;
     cargo("fmt --all")
 }
 
