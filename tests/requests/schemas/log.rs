@@ -82,7 +82,9 @@ async fn the_topic_of_another_registry_is_served_and_only_written_once_that_has_
 
 #[tokio::test(flavor = "multi_thread")]
 async fn another_registrys_topic_is_not_written_while_its_group_has_no_coordinator() {
-    let mut brokers = Brokers::start(2, &[LISTEN]).await.unwrap();
+    // Otherwise the controller adds a replica on broker 1, which may take over the group.
+    let one_replica = ("offsets.topic.replication.factor", "1");
+    let mut brokers = Brokers::start(2, &[LISTEN, one_replica]).await.unwrap();
     let parts = brokers.broker(1).parts().clone();
     for (name, broker) in [("_schemas", 1), ("__consumer_offsets", 2)] {
         let spec = TopicSpec {
