@@ -36,12 +36,14 @@ class Repository(unittest.TestCase):
     def setUp(self) -> None:
         self.top = Path(self.enterContext(tempfile.TemporaryDirectory()))
         shutil.copytree(HERE / "runner", self.top / ".ci/runner")
-        shutil.copy(HERE / "run", self.top / ".ci")
+        for name in ("run", "main.py"):
+            shutil.copy(HERE / name, self.top / ".ci")
         self.write(".gitignore", "/target\n")
         self.write("one/file", "")
         self.write("two/file", "")
-        for tool in ("rustc", "python3", "go", "java", "node"):
+        for tool in ("rustc", "go", "java", "node"):
             self.write(f"target/tools/{tool}", f"#!/bin/sh\necho {tool} 1.0.0 of a test\n").chmod(0o755)
+        (self.top / "target/tools/python3").symlink_to(sys.executable)
         path = f"{self.top}/target/tools:{os.environ['PATH']}"
         self.environment = {"PATH": path, "HOME": str(self.top)}
         self.table = 'rust = "1.0.0"\n[areas]\nBOTH = ["one", "two"]\n[gate]\n[setup]\n[slow]\n'
@@ -70,7 +72,7 @@ class Repository(unittest.TestCase):
 
     def start(self, *arguments: str, **variables: str) -> subprocess.Popen[str]:
         self.write("target/ran", "")
-        command = [sys.executable, ".ci/run", *arguments]
+        command = ["bash", ".ci/run", *arguments]
         environment = {**self.environment, **variables}
         return subprocess.Popen(
             command, cwd=self.top, env=environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True

@@ -142,7 +142,7 @@ def run(arguments: argparse.Namespace, chosen: list[Step], table: Table, checkou
     ended = [outcome.result for outcome in lanes.outcomes]
     counts = ", ".join(f"{ended.count(result)} {result}" for result in ("passed", "failed", "skipped"))
     verdict = "stopped" if signals else "RED" if not is_green else "time is up" if lanes.seconds_left() <= 0 else "done"
-    print(f"{verdict} after {(time.monotonic() - began) / 60:.1f} min; steps: {counts}")
+    print(f"{verdict} after {(time.monotonic() - began) / 60:.1f} min\nsteps: {counts}")
     return 128 + signals[0] if signals else int(not is_green)
 
 

@@ -1,4 +1,4 @@
-"""The environment of the steps: the same variables and the same Rust, whoever starts them."""
+"""The environment of the steps: the same variables and the same Rust for every caller."""
 
 import os
 import subprocess

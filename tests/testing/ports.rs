@@ -1,4 +1,4 @@
-//! Ports for servers that are told their address before they start, or that restart on it.
+//! Ports for servers that need their address before they start, or that restart on it.
 //!
 //! A port from `bind("127.0.0.1:0")` does not serve for that: while nobody holds it, the system
 //! gives it to another test's listener or outgoing connection.
