@@ -129,8 +129,9 @@ impl Listener {
     }
 
     /// Adds a second set of limits, such as those of this listener alone.
-    pub fn within(self, own_limits: SharedLimits) -> Self {
-        Self { own_limits: Some(own_limits), ..self }
+    pub fn within(mut self, own_limits: SharedLimits) -> Self {
+        self.own_limits = Some(own_limits);
+        self
     }
 
     /// The address that it listens on, with the actual port if 0 was requested.
@@ -190,6 +191,15 @@ impl Listener {
         }
         tokio::time::sleep(self.backoff).await;
         self.backoff = (self.backoff * 2).min(BACKOFF_MAX);
+    }
+}
+
+impl Drop for Listener {
+    fn drop(&mut self) {
+        // Closing the socket is not enough. A child process that any thread is starting has a copy
+        // of the descriptor until it calls `exec`, and would keep the port for that long. Only
+        // Linux can shut a listening socket down.
+        let _ = rustix::net::shutdown(&self.listener, rustix::net::Shutdown::Read);
     }
 }
 
@@ -265,6 +275,20 @@ mod tests {
         let address = inherited.local_addr().unwrap();
         let _server = bind(&address.to_string()).await.unwrap();
         assert!(probe(address.port()).is_err());
+    }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn a_copy_of_the_descriptor_does_not_keep_the_port() {
+        let address = ottla_testing::free_address();
+        let bound = bind(&address).await.unwrap();
+        let _inherited = rustix::io::dup(&bound).unwrap();
+        let listener = Listener::new(bound, ConnectionLimits::NONE, LimitKeys::NONE);
+        assert_eq!(bind(&address).await.unwrap_err().kind(), io::ErrorKind::AddrInUse);
+        drop(listener);
+        let refusal = TcpStream::connect(&address).await.unwrap_err();
+        assert_eq!(refusal.kind(), io::ErrorKind::ConnectionRefused);
+        bind(&address).await.unwrap();
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use ottla_broker::broker::Broker;
+use ottla_common::net::{self, ConnectionLimits, LimitKeys, Listener};
 use ottla_common::shutdown::Shutdown;
 use ottla_coordinator::server::{Config, Server};
 use ottla_metadata::config::BrokerConfig;
@@ -37,10 +38,11 @@ async fn a_broker_waits_for_its_coordinator() {
     let shutdown = Shutdown::new();
     let begin_late = async {
         // Accepts connections and never answers, like an ensemble without a majority.
-        let silent = tokio::net::TcpListener::bind(&address).await.unwrap();
+        let bound = net::bind(&address).await.unwrap();
+        let mut silent = Listener::new(bound, ConnectionLimits::NONE, LimitKeys::NONE);
         for _ in 0..2 {
             let tried = tokio::time::timeout(TIMEOUT, silent.accept()).await;
-            drop(tried.expect("the broker does not try again").unwrap());
+            drop(tried.expect("the broker does not try again"));
         }
         drop(silent);
         let dir = dir.path().join("coordinator");

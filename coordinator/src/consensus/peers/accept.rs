@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use ottla_common::coordination::codec::{CodecError, decode_message, take_frame};
+use ottla_common::net::{ConnectionLimits, LimitKeys, Listener};
 use ottla_common::tls::Stream;
 use ottla_common::types::MemberId;
 use tokio::io::AsyncReadExt;
@@ -20,9 +21,6 @@ use crate::login_log::LoginAttempt;
 
 /// How many bytes are read from a socket at a time.
 const READ_SIZE: usize = 64 * 1024;
-
-/// The pause after an error from `accept`.
-const PAUSE: Duration = Duration::from_millis(50);
 
 /// Connections that are not authenticated yet. Their number is limited, and a new one closes the
 /// oldest: so a member, which needs its place only briefly, gets through even if many others
@@ -52,20 +50,14 @@ where
     M: WireMessage,
     R: Receiver<M>,
 {
+    // Any limit but that of the pending handshakes would let strangers keep a member out.
+    let mut listener = Listener::new(listener, ConnectionLimits::NONE, LimitKeys::NONE);
     let mut handshakes = PendingHandshakes::default();
     let mut number = 0;
     loop {
-        let accepted = tokio::select! {
+        let (stream, peer, _permit) = tokio::select! {
             accepted = listener.accept() => accepted,
             () = shared.shutdown.stopped() => return,
-        };
-        let (stream, peer) = match accepted {
-            Ok(accepted) => accepted,
-            Err(error) => {
-                tracing::warn!(%error, "cannot accept a member's connection");
-                tokio::time::sleep(PAUSE).await;
-                continue;
-            }
         };
         // Protected mode: a port without authentication serves only this machine.
         if !shared.options.security.guard.admits(&stream, peer) {
@@ -106,7 +98,6 @@ async fn greet<M: WireMessage, R: Receiver<M>>(
     socket: TcpStream,
     peer: SocketAddr,
 ) -> Option<(Stream, Dialler)> {
-    let _ = socket.set_nodelay(true);
     let side = Side {
         member_id: shared.options.member_id,
         key: &shared.options.key,
