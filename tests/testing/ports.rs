@@ -47,8 +47,8 @@ pub fn free_address() -> String {
     format!("127.0.0.1:{}", free_port())
 }
 
-/// Does not listen: a process that another thread is starting holds a copy of the socket until its
-/// `exec`, and a listener would keep the port taken.
+/// Does not listen: a process that another thread is starting inherits the socket, and a listener
+/// would keep the port taken.
 fn is_free(port: u16) -> bool {
     let probe = || {
         let probe = socket(AddressFamily::INET, SocketType::STREAM, None)?;
