@@ -4,7 +4,8 @@
 //!   to and read from their logs. [`settings`] derives their settings from the topic's configs.
 //! - Leaders: [`leadership`] decides which records are committed (see [`high_watermark`]) and which
 //!   replicas are in sync; [`isr_changes`] writes ISR changes to the coordinator. A
-//!   [`follower_session`] holds the fetch state of one follower's connection.
+//!   [`follower_session`] holds the fetch state of one follower's connection, and [`catch_up`]
+//!   paces its backlog.
 //! - Followers: a [`fetcher`] from the [`fetcher_pool`] replicates the partitions in its
 //!   [`assignments`] over a connection of its own. [`fetch_fields`] are Ottla's additions to
 //!   Kafka's Fetch. [`divergence`] finds the offset from which two logs differ.
@@ -20,6 +21,7 @@
 //!   the bandwidth of reassignments; [`housekeeping`] runs the periodic work on the logs.
 
 pub(crate) mod assignments;
+pub(crate) mod catch_up;
 pub(crate) mod directories;
 pub(crate) mod disk_watch;
 pub mod divergence;

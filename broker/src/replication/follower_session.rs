@@ -8,23 +8,25 @@
 //! high watermark ([`FollowerSession::mark_committed`], which does not: the follower receives it
 //! with the next response).
 //!
-//! After a partition was sent, it is not sent again until the follower's next fetch reports its new
-//! position. A fetch that arrives while another one is waiting ends that wait: the follower's new
-//! positions are more urgent than the response.
+//! A fetch that arrives while another one is waiting ends that wait: the follower's new positions
+//! are more urgent than the response. So a fetch may also cross the previous response on the way.
+//! Records of that response are not sent again; their partition waits for one more fetch.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
-use ottla_common::types::{BrokerId, TopicId};
+use ottla_common::types::BrokerId;
 use ottla_protocol::error_code::ErrorCode;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
+pub(crate) use super::catch_up::Key;
+use super::catch_up::{CatchUpPace, SentRecords};
 use super::divergence::LogEnd;
 use super::fetch_sessions::{FINAL_EPOCH, INITIAL_EPOCH};
 use super::partition::Partition;
-
-pub(crate) type Key = (TopicId, i32);
 
 /// A partition's state in a follower's fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,13 +72,18 @@ struct State {
     /// When this broker sent the last response that the follower had received before its latest
     /// fetch, by this broker's clock.
     answered_at_ms: Option<u64>,
+    /// Partitions that are due, but whose records were on their way when the latest fetch was sent.
+    crossed: Vec<Key>,
+    catch_up: CatchUpPace,
 }
 
 struct Entry {
     position: Position,
     partition: Result<Arc<Partition>, ErrorCode>,
-    /// Whether the key is in `State::due`.
+    /// Whether the key is in `State::due`, or waits in `State::crossed` or `State::catch_up`.
     is_due: bool,
+    /// The epoch of the last fetch that got records, and the position that they were for.
+    last_sent: Option<(i32, Position)>,
 }
 
 impl State {
@@ -86,6 +93,19 @@ impl State {
         {
             self.due.push_back(key);
         }
+    }
+
+    fn pop_due(&mut self) -> Option<Key> {
+        while let Some(key) = self.due.pop_front() {
+            let is_crossed =
+                |entry: &Entry| entry.last_sent == Some((self.epoch - 1, entry.position));
+            if self.entries.get(&key).is_some_and(is_crossed) {
+                self.crossed.push(key);
+            } else if !self.catch_up.defer(key) {
+                return Some(key);
+            }
+        }
+        self.catch_up.next(Instant::now())
     }
 }
 
@@ -122,14 +142,21 @@ impl FollowerSession {
         }
         state.epoch = state.epoch.checked_add(1).unwrap_or(1);
         let epoch = state.epoch;
+        let State { due, crossed, .. } = &mut *state;
+        due.extend(crossed.drain(..));
         let mut left = Vec::new();
         for key in forgotten {
             left.extend(state.entries.remove(key).map(|entry| (*key, entry)));
+            state.catch_up.forget(*key);
         }
+        let now = Instant::now();
         for (key, position, partition) in listed {
+            state.catch_up.note_position(key, position.fetch_offset, now);
+            let known = state.entries.get(&key);
             // Kept, so that a key that is in `due` already is not queued twice.
-            let is_due = state.entries.get(&key).is_some_and(|entry| entry.is_due);
-            state.entries.insert(key, Entry { position, partition, is_due });
+            let is_due = known.is_some_and(|entry| entry.is_due);
+            let last_sent = known.and_then(|entry| entry.last_sent);
+            state.entries.insert(key, Entry { position, partition, is_due, last_sent });
             state.make_due(key);
         }
         drop(state);
@@ -148,8 +175,10 @@ impl FollowerSession {
 
     /// Records the send time of the last response that the follower received, which it echoes in
     /// its fetch.
-    pub(crate) fn had_answer_of(&self, answered_at_ms: u64) {
+    pub(crate) fn had_answer_of(&self, answered_at_ms: u64, now_ms: u64) {
         let mut state = self.state.lock();
+        let round_trip = Duration::from_millis(now_ms.saturating_sub(answered_at_ms));
+        state.catch_up.note_round_trip(round_trip);
         state.answered_at_ms = state.answered_at_ms.max(Some(answered_at_ms));
     }
 
@@ -197,7 +226,7 @@ impl FollowerSession {
     pub(crate) fn next_due(&self) -> Option<Listed> {
         let mut state = self.state.lock();
         loop {
-            let key = state.due.pop_front()?;
+            let key = state.pop_due()?;
             // Skips partitions that were forgotten meanwhile.
             if let Some(entry) = state.entries.get_mut(&key) {
                 entry.is_due = false;
@@ -215,7 +244,25 @@ impl FollowerSession {
             && !std::mem::replace(&mut entry.is_due, true)
         {
             state.due.push_front(key);
+            state.catch_up.hurry(key);
         }
+    }
+
+    /// The response to the fetch with this epoch has records for a position.
+    pub(crate) fn note_in_flight(&self, key: Key, position: Position, epoch: i32) {
+        if let Some(entry) = self.state.lock().entries.get_mut(&key) {
+            entry.last_sent = Some((epoch, position));
+        }
+    }
+
+    /// See [`CatchUpPace::note_sent`].
+    pub(crate) fn note_sent(&self, key: Key, sent: SentRecords, disk_pause: Duration) {
+        self.state.lock().catch_up.note_sent(key, sent, disk_pause);
+    }
+
+    /// When partitions that wait in a pause can be sent.
+    pub(crate) fn resumes_at(&self) -> Option<Instant> {
+        self.state.lock().catch_up.resumes_at()
     }
 
     /// Takes the partitions with a new high watermark for the follower. Skips those where the
@@ -296,6 +343,38 @@ mod tests {
         session.put_back(second.0);
         session.mark(first.0);
         assert_eq!(due(&session), [(1, 0), (2, 0), (0, 0)]);
+    }
+
+    #[test]
+    fn records_on_their_way_are_not_sent_again_until_the_follower_must_have_seen_them() {
+        let session = FollowerSession::new(BrokerId(2), 7);
+        let send = |epoch| {
+            let (key, position, _) = session.next_due().unwrap();
+            session.note_in_flight(key, position, epoch);
+            position.fetch_offset
+        };
+        assert_eq!(send(session.begin(0, vec![listed(0, 5)], &[]).unwrap()), 5);
+        session.mark(key(0));
+        session.begin(1, vec![listed(0, 5), listed(1, 6)], &[]).unwrap();
+        assert_eq!(due(&session), [(1, 6)]);
+        assert_eq!(send(session.begin(2, Vec::new(), &[]).unwrap()), 5, "it has dropped them");
+        assert_eq!(send(session.begin(3, vec![listed(0, 9)], &[]).unwrap()), 9);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_backlog_comes_after_new_records_and_after_its_pause() {
+        let session = FollowerSession::new(BrokerId(2), 7);
+        session.begin(0, vec![listed(0, 0)], &[]).unwrap();
+        assert_eq!(due(&session), [(0, 0)]);
+        let read_began = Instant::now();
+        let sent = SentRecords { fetch_offset: 0, next_offset: 5, high_watermark: 90, read_began };
+        session.note_sent(key(0), sent, Duration::from_millis(10));
+        session.begin(1, vec![listed(0, 5), listed(1, 6)], &[]).unwrap();
+        assert_eq!(due(&session), [(1, 6)]);
+        tokio::time::sleep_until(session.resumes_at().unwrap()).await;
+        [0, 1].into_iter().for_each(|partition| session.mark(key(partition)));
+        assert_eq!(due(&session), [(1, 6), (0, 5)]);
+        assert_eq!(session.resumes_at(), None);
     }
 
     #[test]

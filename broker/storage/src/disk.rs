@@ -3,6 +3,7 @@
 
 pub mod activity;
 pub(crate) mod background;
+pub mod client_delay;
 pub mod discard;
 pub(crate) mod disk_space;
 pub mod files;

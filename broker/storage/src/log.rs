@@ -661,6 +661,11 @@ impl Log {
         self.folder.leave_journal().map(drop)
     }
 
+    /// [`Log::retire_journal_entries`] for some closed segments, without delaying clients.
+    pub(crate) fn retire_entries_of(&self, closed: &[Arc<Segment>]) -> Result<(), StorageError> {
+        self.folder.journal_guard().retire_closed(self.dir(), closed)
+    }
+
     pub(crate) fn unflushed_records(&self) -> i64 {
         self.sync.unflushed_records()
     }

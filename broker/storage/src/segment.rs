@@ -19,7 +19,7 @@ pub(crate) mod whole_batches;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use aborted_index::{AbortedEntry, AbortedIndex};
 use batch_scan::{BatchScan, LOOKUP_PIECE_BYTES, ScanError, ScannedBatch};
@@ -86,6 +86,8 @@ pub struct Segment {
     /// Kept while the segment is closed. Locked after `state`.
     fingerprint: Mutex<Option<u32>>,
     key_index: KeyIndexState,
+    /// The newest lap of the journal with batches of this segment; 0 if there is none.
+    last_lap: AtomicU64,
 }
 
 impl Segment {
@@ -120,6 +122,7 @@ impl Segment {
             indexes_synced: AtomicBool::new(false),
             fingerprint: Mutex::default(),
             key_index: KeyIndexState::default(),
+            last_lap: AtomicU64::new(0),
         })
     }
 
@@ -188,6 +191,14 @@ impl Segment {
     /// The smallest offset that may be in the segment, which is named for it.
     pub fn base_offset(&self) -> i64 {
         self.base_offset
+    }
+
+    pub(crate) fn note_lap(&self, lap: u64) {
+        self.last_lap.fetch_max(lap, Ordering::Relaxed);
+    }
+
+    pub(crate) fn last_lap(&self) -> u64 {
+        self.last_lap.load(Ordering::Relaxed)
     }
 
     /// The `.log` file.

@@ -24,6 +24,7 @@ use super::read::{failure, must_be_sent, sends_to_followers, success, topic_resp
 use super::{Limits, TOPIC_IDS_FROM, top_level_error};
 use crate::handlers::shared::context::Context;
 use crate::network::{Close, Reply};
+use crate::replication::catch_up::SentRecords;
 use crate::replication::fetch_fields::{
     add_cleaned_offset, cleaned_offset, flushed_offset, last_answer, set_answered_at, successors,
 };
@@ -33,7 +34,7 @@ use crate::replication::leadership::Ends;
 use crate::replication::leadership::succession::FETCH_WAIT_MAX_MS;
 use crate::replication::partition::leading::FollowerPosition;
 use crate::replication::partition::{
-    Fetcher, Partition, ReadPurpose, ReadRefused, ReadRequest, Reader,
+    Fetcher, Partition, PartitionRead, ReadPurpose, ReadRefused, ReadRequest, Reader,
 };
 use crate::replication::throttle::Throttle;
 
@@ -90,7 +91,7 @@ pub(crate) async fn serve(
     // The follower echoes the time of the last response that it received. That proves that it still
     // followed this leader then, which counts when the coordinators are unreachable.
     if let Some(answered_at_ms) = last_answer(&request) {
-        session.had_answer_of(answered_at_ms);
+        session.had_answer_of(answered_at_ms, monotonic_ms());
     }
     let limits = Limits { wait: limits.wait.min(WAIT_MAX), ..limits };
     let mut fetch = Fetch {
@@ -279,6 +280,7 @@ impl Fetch {
                     last_fetched_epoch: position.last_fetched_epoch,
                 }),
             };
+            let read_began = Instant::now();
             let read = match partition {
                 Ok(ref partition) => {
                     partition.read(request).await.map(|it| (it, partition.clone()))
@@ -293,6 +295,9 @@ impl Fetch {
                         self.session.put_back(key);
                         return;
                     }
+                    if !read.records.is_empty() {
+                        self.note_sent(key, position, &partition, &read, read_began);
+                    }
                     with_cleaned_offset(success(read), &partition)
                 }
                 Err(refused) => refusal(&refused, partition.ok()),
@@ -302,6 +307,22 @@ impl Fetch {
                 self.throttle().count(size as u64);
             }
         }
+    }
+
+    fn note_sent(
+        &self,
+        key: Key,
+        position: Position,
+        partition: &Partition,
+        read: &PartitionRead,
+        read_began: Instant,
+    ) {
+        let PartitionRead { next_offset, high_watermark, .. } = *read;
+        let fetch_offset = position.fetch_offset;
+        let sent = SentRecords { fetch_offset, next_offset, high_watermark, read_began };
+        let pause = || partition.pause_after_read(read, read_began.elapsed());
+        self.session.note_sent(key, sent, sent.is_backlog().then(pause).unwrap_or_default());
+        self.session.note_in_flight(key, position, self.epoch);
     }
 
     fn throttle(&self) -> &Throttle {
@@ -320,13 +341,13 @@ impl Fetch {
 
     async fn respond_later(mut self, deadline: Instant) -> Result<EncodedFrame, Close> {
         loop {
-            let timed_out =
-                tokio::time::timeout_at(deadline, self.session.changed()).await.is_err();
+            let wakes_at = self.session.resumes_at().map_or(deadline, |at| at.min(deadline));
+            let is_late = tokio::time::timeout_at(wakes_at, self.session.changed()).await.is_err();
             if self.session.is_overtaken(self.epoch) {
                 return self.respond();
             }
             self.read().await;
-            if timed_out || self.is_enough() {
+            if (is_late && wakes_at == deadline) || self.is_enough() {
                 return self.respond();
             }
         }

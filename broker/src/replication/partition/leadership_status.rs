@@ -158,7 +158,7 @@ mod tests {
         assert_eq!((append(&partition, 1), append(&partition, ACKS_ALL)), (refused, Ok(0)));
         assert_eq!(partition.check_serves(0, true), Err(ErrorCode::NotLeaderOrFollower));
         assert_eq!(partition.check_leads(0), Ok(()), "or the doubt would never end");
-        session.had_answer_of(monotonic_ms());
+        session.had_answer_of(monotonic_ms(), monotonic_ms());
         assert!(partition.leads_for_sure());
         assert_eq!((append(&partition, 1), partition.check_serves(0, true)), (Ok(1), Ok(())));
         drop(session);
@@ -191,7 +191,7 @@ mod tests {
     fn a_fetch_of_another_leader_epoch_proves_nothing() {
         let folder = ottla_testing::folder();
         let (partition, session) = cut_off(&folder, 1);
-        session.had_answer_of(monotonic_ms());
+        session.had_answer_of(monotonic_ms(), monotonic_ms());
         assert!(!partition.leads_for_sure());
     }
 
@@ -199,7 +199,7 @@ mod tests {
     async fn a_leader_that_hears_of_its_successor_sends_everybody_on() {
         let folder = ottla_testing::folder();
         let (partition, session) = cut_off(&folder, 0);
-        session.had_answer_of(monotonic_ms());
+        session.had_answer_of(monotonic_ms(), monotonic_ms());
         append(&partition, ACKS_ALL).unwrap();
         let deadline = Instant::now() + Duration::from_secs(60);
         let successor = Successor { leader_epoch: 1, leader: Some(FOLLOWER) };

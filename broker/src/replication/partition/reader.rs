@@ -18,6 +18,7 @@ use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::record_batch::{BATCH_HEADER_SIZE, BatchHeader};
 use ottla_protocol::wire::{COPIED_SIZE_MAX, FileRegion, Records};
 use ottla_search::keys::Candidates;
+use ottla_storage::disk::client_delay::JobStep;
 use ottla_storage::disk::page_cache::cached_only;
 use ottla_storage::error::StorageError;
 use ottla_storage::log::Log;
@@ -55,10 +56,25 @@ impl Partition {
         let slot = slots.acquire_owned().await;
         let partition = Arc::clone(self);
         let reading = tasks::spawn_blocking(move || {
-            let _slot = slot;
-            partition.read_in_slot(request, Instant::now())
+            let began = Instant::now();
+            (partition.read_in_slot(request, began), began.elapsed(), slot)
         });
-        reading.await.unwrap_or(Err(ErrorCode::KafkaStorageError.into()))
+        let (read, took, _slot) = reading.await.map_err(|_| ErrorCode::KafkaStorageError)?;
+        let read = read?;
+        // A follower's connection also carries new records, so its session has a pace of its own.
+        if request.reader != Reader::Follower && matches!(request.purpose, ReadPurpose::Fetch(_)) {
+            let pause = self.pause_after_read(&read, took);
+            if !pause.is_zero() {
+                tokio::time::sleep(pause).await;
+            }
+        }
+        Ok(read)
+    }
+
+    /// How long to leave the disk to producers after a read of old records.
+    pub(crate) fn pause_after_read(&self, read: &PartitionRead, took: Duration) -> Duration {
+        let step = JobStep { took, bytes: read.records.len() as u64 };
+        self.log().dir().client_delay().pause_after(step, Instant::now())
     }
 
     /// Returns `None` rather than wait for the disk.

@@ -29,7 +29,12 @@ impl<'a> BatchWriter<'a> {
         self.size += bytes.len();
         self.headers.push(header);
         self.batches.push(bytes);
-        if self.size >= WRITE_BYTES { self.flush() } else { Ok(()) }
+        if self.size >= WRITE_BYTES {
+            self.flush()?;
+            // The cleaner may be faster than the disk, and must not leave a backlog.
+            self.segment.file().write_back();
+        }
+        Ok(())
     }
 
     pub(crate) fn push_aborted(&self, entry: AbortedEntry) -> Result<(), StorageError> {

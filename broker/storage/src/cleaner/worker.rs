@@ -1,10 +1,11 @@
 //! The cleaner's threads. They work in rounds: one looks at all logs and queues those that are due,
 //! the most urgent first, and all of them work off the queue. They sleep when no log is due.
 
+use std::cell::Cell;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use ottla_common::clock::{Clock, wall_time_ms};
 use parking_lot::{Condvar, Mutex};
@@ -17,12 +18,29 @@ use super::pace::Allowance;
 use super::pass::{self, CleanError, Cleaned};
 use super::progress;
 use super::selection::{Cleanable, CompactionRules, by_urgency, cleanable, is_due};
+use crate::disk::client_delay::JobStep;
 
 /// The shortest sleep for the rate limit. Shorter waits add up until they reach it.
 const WAIT_MICROS_MIN: u64 = 20_000;
 
+/// The longest that the cleaner works before it looks whether it delays producers.
+const STEP_TIME: Duration = Duration::from_millis(2);
+
 /// Returns all logs, including those in offline directories.
 pub(crate) type LogSource = Box<dyn Fn() -> Vec<Arc<Log>> + Send + Sync>;
+
+/// What a thread has read and written since it last looked.
+#[derive(Clone, Copy, Debug)]
+struct Step {
+    began: Instant,
+    bytes: u64,
+}
+
+impl Step {
+    fn begin() -> Self {
+        Self { began: Instant::now(), bytes: 0 }
+    }
+}
 
 pub(crate) struct Cleaner {
     shared: Arc<Shared>,
@@ -133,6 +151,21 @@ impl Shared {
         }
     }
 
+    /// Adds bytes to the current step, and pauses after a step that has delayed producers. Returns
+    /// `false` if the thread has to stop.
+    fn yield_disk(&self, log: &Log, step: &Cell<Step>, bytes: u64) -> bool {
+        let (Step { began, bytes: earlier_bytes }, now) = (step.get(), Instant::now());
+        let done = JobStep { took: now - began, bytes: earlier_bytes + bytes };
+        if done.took < STEP_TIME {
+            step.set(Step { began, bytes: done.bytes });
+            return true;
+        }
+        let pause = log.dir().client_delay().pause_after(done, now);
+        let continues = pause.is_zero() || self.wait(pause);
+        step.set(Step::begin());
+        continues
+    }
+
     /// A clock that is ahead would expire tombstones that readers still need.
     fn may_clean(&self) -> bool {
         self.trusted.is_trusted() && !*self.stopping.lock()
@@ -222,7 +255,9 @@ impl Shared {
 
     fn clean_one(&self, log: &Log, part: &Cleanable, now_ms: i64) {
         let began_ms = self.clock.monotonic_ms();
-        let result = pass::clean(log, part, &self.config, now_ms, &|bytes| self.spend(bytes));
+        let step = Cell::new(Step::begin());
+        let spend = |bytes| self.spend(bytes) && self.yield_disk(log, &step, bytes);
+        let result = pass::clean(log, part, &self.config, now_ms, &spend);
         let ended_ms = self.clock.monotonic_ms();
         let took_ms = ended_ms.saturating_sub(began_ms);
         let is_failed = !matches!(result, Ok(_) | Err(CleanError::Stopped));

@@ -19,6 +19,7 @@ use super::generation::Generation;
 use super::health::DirHealth;
 use super::inventory::Inventory;
 use super::open_options::OpenOptions;
+use crate::disk::client_delay::ClientDelay;
 use crate::disk::disk_space::DiskSpace;
 use crate::disk::files::{FileSystem, Syncing};
 use crate::disk::reserve::SpaceReserve;
@@ -62,6 +63,7 @@ pub struct LogDir {
     reserve: Arc<SpaceReserve>,
     trash: Trash,
     read_slots: Arc<Semaphore>,
+    client_delay: ClientDelay,
 }
 
 impl LogDir {
@@ -96,6 +98,7 @@ impl LogDir {
             inventory: Inventory::new(file_system.clone(), path),
             has_unclean: AtomicBool::new(false),
             read_slots: Arc::new(Semaphore::new(crate::limits::DISK_READS_MAX)),
+            client_delay: ClientDelay::default(),
             was_clean: AtomicBool::new(false),
             is_cordoned: AtomicBool::new(false),
             lock: Mutex::new(Some(lock)),
@@ -120,6 +123,10 @@ impl LogDir {
     /// A read that misses the page cache holds one of these while it waits for the disk.
     pub fn read_slots(&self) -> Arc<Semaphore> {
         self.read_slots.clone()
+    }
+
+    pub fn client_delay(&self) -> &ClientDelay {
+        &self.client_delay
     }
 
     pub fn path(&self) -> &Path {
@@ -301,10 +308,10 @@ impl LogDir {
         self.retire_journal_through(u64::MAX)
     }
 
-    /// [`LogDir::empty_journal`], slowly enough that clients do not notice.
-    pub(crate) fn empty_journal_gently(self: &Arc<Self>) -> Result<(), StorageError> {
+    /// [`LogDir::retire_journal_through`], slowly enough that clients do not notice.
+    pub(crate) fn retire_journal_gently(self: &Arc<Self>, lap: u64) -> Result<(), StorageError> {
         self.check_online()?;
-        self.journal.retire_gently(u64::MAX).inspect_err(|error| self.fail(error))
+        self.journal.retire_gently(lap).inspect_err(|error| self.fail(error))
     }
 
     /// Total and usable bytes of the volume.

@@ -11,21 +11,23 @@ pub(super) mod pace;
 mod removals;
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::ops::Range;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Weak};
 use std::time::Instant;
 
 use parking_lot::{Condvar, Mutex};
 
 use super::activity::DiskActivity;
-use super::write_back::{WriteBack, WriteBackStep};
+use super::write_back::{DiskLoad, WriteBack, WriteBackStep};
 use pace::{Credit, FILE_BYTES_MIN, TICK};
 use removals::Removals;
 pub(super) use removals::RemovedFile;
 
 #[derive(Debug, Default)]
 struct Work {
-    /// Files with at least [`FILE_BYTES_MIN`] to write back. They take turns.
+    /// Files with enough to write back. They take turns.
     files: VecDeque<Weak<WriteBack>>,
     /// Set when a file was removed, until its blocks are free.
     has_removals: bool,
@@ -37,18 +39,22 @@ struct Work {
 pub(crate) struct BackgroundWork {
     work: Mutex<Work>,
     changed: Condvar,
-    /// Bytes appended since the last step.
-    arrived: AtomicU64,
+    appended_bytes: AtomicU64,
+    /// The last step took less than a [`TICK`].
+    has_spare_time: AtomicBool,
     /// Held during a step that frees blocks. Taken before `work`.
     removals: Mutex<Removals>,
 }
 
 impl BackgroundWork {
-    pub(super) fn note_append(&self, bytes: u64) {
-        self.arrived.fetch_add(bytes, Ordering::Relaxed);
-    }
-
-    pub(super) fn queue(&self, file: &Arc<WriteBack>) {
+    pub(super) fn note_append(&self, file: &Arc<WriteBack>, range: Range<u64>) {
+        let disk = DiskLoad {
+            appended_bytes: self.appended_bytes.fetch_add(range.end - range.start, Relaxed),
+            has_spare_time: self.has_spare_time.load(Relaxed),
+        };
+        if !file.note_append(range, disk) {
+            return;
+        }
         let mut work = self.work.lock();
         work.files.push_back(Arc::downgrade(file));
         if work.files.len() == 1 && !work.has_removals {
@@ -81,13 +87,15 @@ impl BackgroundWork {
     /// The directory's thread. Returns after [`BackgroundWork::stop`].
     pub(crate) fn run(&self, activity: &DiskActivity) {
         self.work.lock().is_running = true;
+        self.has_spare_time.store(true, Relaxed);
         let (mut credit, mut stepped_at) = (Credit::default(), Instant::now());
+        let mut counted_bytes = 0;
         loop {
             let mut work = self.work.lock();
             let is_idle = |work: &mut Work| work.files.is_empty() && !work.has_removals;
             if is_idle(&mut work) {
                 self.changed.wait_while(&mut work, |work| is_idle(work) && !work.is_stopping);
-                self.arrived.store(0, Ordering::Relaxed);
+                counted_bytes = self.appended_bytes.load(Relaxed);
                 (credit, stepped_at) = (Credit::default(), Instant::now());
             }
             if !credit.is_behind() {
@@ -100,7 +108,8 @@ impl BackgroundWork {
             }
             drop(work);
             let elapsed = std::mem::replace(&mut stepped_at, Instant::now()).elapsed();
-            credit.earn(self.arrived.swap(0, Ordering::Relaxed), elapsed);
+            let before = std::mem::replace(&mut counted_bytes, self.appended_bytes.load(Relaxed));
+            credit.earn(counted_bytes - before, elapsed);
             self.write_back(&mut credit);
             let mut removals = self.removals.lock();
             removals.step(&activity.calls);
@@ -129,7 +138,12 @@ impl BackgroundWork {
             credit.spend(step.as_ref().map_or(0, WriteBackStep::bytes));
             steps.extend(step);
         }
+        if steps.is_empty() {
+            return;
+        }
+        let began = Instant::now();
         steps.iter().for_each(WriteBackStep::start);
         steps.iter().for_each(WriteBackStep::wait);
+        self.has_spare_time.store(began.elapsed() < TICK, Relaxed);
     }
 }

@@ -585,11 +585,13 @@ impl DataFile {
                 is_too_many_open(&source) || self.slot.note_write(|| self.cut_records(end)).is_ok();
             AppendFailure { source, is_undone }
         })?;
-        self.file_system.background.note_append(bytes);
-        if self.write_back.note_append(end..end + bytes) {
-            self.file_system.background.queue(&self.write_back);
-        }
+        self.file_system.background.note_append(&self.write_back, end..end + bytes);
         Ok(())
+    }
+
+    /// Gives the disk what was appended, and waits for it. The next sync reports an error.
+    pub(crate) fn write_back(&self) {
+        self.write_back.write_all();
     }
 
     pub(crate) fn has_unsynced_writes(&self) -> bool {

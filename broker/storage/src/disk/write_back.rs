@@ -14,15 +14,25 @@ use ottla_common::platform::platform;
 use parking_lot::Mutex;
 
 use super::activity::DiskActivity;
-use super::background::pace::{FILE_BYTES_MIN, STEP_BYTES_MAX};
+use super::background::pace::{AGE_BYTES_MAX, FILE_BYTES_MIN, PIECE_BYTES_MIN, STEP_BYTES_MAX};
 use super::open_files::Slot;
 
 /// The page that the next append continues is not written back.
 const PAGE_BYTES: u64 = 4096;
 
+/// The state of a file's disk at an append.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct DiskLoad {
+    /// To all its files, so far.
+    pub appended_bytes: u64,
+    pub has_spare_time: bool,
+}
+
 #[derive(Debug, Default)]
 struct Unwritten {
     range: Range<u64>,
+    /// [`DiskLoad::appended_bytes`] when `range` got its first whole page.
+    since: u64,
     is_queued: bool,
 }
 
@@ -54,25 +64,38 @@ impl WriteBack {
     }
 
     /// Returns whether the caller has to queue the file.
-    pub(super) fn note_append(&self, appended: Range<u64>) -> bool {
+    pub(super) fn note_append(&self, appended: Range<u64>, disk: DiskLoad) -> bool {
         let mut unwritten = self.unwritten.lock();
+        if unwritten.bytes() < PAGE_BYTES {
+            unwritten.since = disk.appended_bytes;
+        }
         // The file may have been cut, or opened with its bytes on disk.
         let start = if unwritten.bytes() == 0 { appended.start } else { unwritten.range.start };
         unwritten.range = start.min(appended.start)..appended.end;
-        unwritten.bytes() >= FILE_BYTES_MIN && !std::mem::replace(&mut unwritten.is_queued, true)
+        let is_old = disk.appended_bytes.saturating_sub(unwritten.since) >= AGE_BYTES_MAX;
+        let enough = if is_old && disk.has_spare_time { PIECE_BYTES_MIN } else { FILE_BYTES_MIN };
+        unwritten.bytes() >= enough && !std::mem::replace(&mut unwritten.is_queued, true)
     }
 
     /// For a file that was taken from the queue: its step, unless a sync has done the work, and
     /// whether it has to be queued again.
     pub(super) fn take_turn(self: &Arc<Self>, bytes_max: u64) -> (Option<WriteBackStep>, bool) {
         let mut unwritten = self.unwritten.lock();
-        let range = (unwritten.bytes() >= FILE_BYTES_MIN).then(|| unwritten.take(bytes_max));
+        let range = (unwritten.bytes() >= PIECE_BYTES_MIN).then(|| unwritten.take(bytes_max));
         let stays_queued = unwritten.bytes() >= FILE_BYTES_MIN;
         unwritten.is_queued = stays_queued;
         drop(unwritten);
+        (range.and_then(|range| self.step(range)), stays_queued)
+    }
+
+    pub(super) fn write_all(self: &Arc<Self>) {
+        let range = self.unwritten.lock().take(u64::MAX);
+        self.step(range).iter().for_each(WriteBackStep::wait);
+    }
+
+    fn step(self: &Arc<Self>, range: Range<u64>) -> Option<WriteBackStep> {
         // A file that is closed has nothing unsynced.
-        let step = range.zip(self.slot.open_file());
-        (step.map(|(range, file)| WriteBackStep { owner: self.clone(), file, range }), stays_queued)
+        Some(WriteBackStep { owner: self.clone(), file: self.slot.open_file()?, range })
     }
 
     /// Syncs the file. A backlog is first written in steps, between which other syncs get the disk.
@@ -137,6 +160,7 @@ mod tests {
     use super::*;
 
     const MIN: u64 = FILE_BYTES_MIN;
+    const BUSY: DiskLoad = DiskLoad { appended_bytes: 0, has_spare_time: false };
 
     fn opened() -> (Arc<WriteBack>, Arc<File>) {
         let slot = OpenFiles::new(10, 10).admit(tempfile::tempfile().unwrap());
@@ -152,30 +176,44 @@ mod tests {
     #[test]
     fn a_file_is_queued_once_and_each_whole_page_is_written_once() {
         let (file, _) = opened();
-        assert!(!file.note_append(MIN..2 * MIN - 1));
-        assert!(file.note_append(2 * MIN - 1..3 * MIN));
-        assert!(!file.note_append(3 * MIN..4 * MIN + 10));
+        assert!(!file.note_append(MIN..2 * MIN - 1, BUSY));
+        assert!(file.note_append(2 * MIN - 1..3 * MIN, BUSY));
+        assert!(!file.note_append(3 * MIN..4 * MIN + 10, BUSY));
         assert_eq!(turn(&file, MIN + 1), (Some(MIN..2 * MIN), true));
         assert_eq!(turn(&file, u64::MAX), (Some(2 * MIN..4 * MIN), false));
-        assert!(file.note_append(4 * MIN + 10..5 * MIN));
+        assert!(file.note_append(4 * MIN + 10..5 * MIN, BUSY));
         assert_eq!(turn(&file, u64::MAX), (Some(4 * MIN..5 * MIN), false));
+    }
+
+    #[test]
+    fn a_small_end_is_written_when_it_is_old_and_the_disk_has_time() {
+        const PIECE: u64 = PIECE_BYTES_MIN;
+        let (file, _) = opened();
+        let at = |appended_bytes| DiskLoad { appended_bytes, has_spare_time: true };
+        let old = at(100 + AGE_BYTES_MAX);
+        assert!(!file.note_append(0..PIECE, at(100)));
+        assert!(!file.note_append(PIECE..2 * PIECE, at(99 + AGE_BYTES_MAX)));
+        assert!(!file.note_append(2 * PIECE..3 * PIECE, DiskLoad { has_spare_time: false, ..old }));
+        assert!(file.note_append(3 * PIECE..3 * PIECE + 1, old));
+        assert_eq!(turn(&file, u64::MAX), (Some(0..3 * PIECE), false));
+        assert!(!file.note_append(3 * PIECE + 1..5 * PIECE, old), "its age begins again");
     }
 
     #[test]
     fn a_sync_or_a_truncation_leaves_only_what_follows() {
         let (file, handle) = opened();
-        assert!(file.note_append(0..5 * STEP_BYTES_MAX));
+        assert!(file.note_append(0..5 * STEP_BYTES_MAX, BUSY));
         file.sync(&handle).unwrap();
         assert_eq!(turn(&file, u64::MAX), (None, false));
-        assert!(file.note_append(5 * STEP_BYTES_MAX..6 * STEP_BYTES_MAX));
-        assert!(!file.note_append(MIN..2 * MIN));
+        assert!(file.note_append(5 * STEP_BYTES_MAX..6 * STEP_BYTES_MAX, BUSY));
+        assert!(!file.note_append(MIN..2 * MIN, BUSY));
         assert_eq!(turn(&file, u64::MAX), (Some(MIN..2 * MIN), false));
     }
 
     #[test]
     fn every_sync_reports_an_error_that_write_back_has_taken_from_the_kernel() {
         let (file, handle) = opened();
-        assert!(file.note_append(0..MIN));
+        assert!(file.note_append(0..MIN, BUSY));
         file.take_turn(MIN).0.unwrap().run(|| Err(rustix::io::Errno::IO.into()));
         assert!(*file.activity.has_failed_write_back.lock());
         for _ in 0..2 {

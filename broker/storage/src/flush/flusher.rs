@@ -12,7 +12,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use ottla_common::clock::monotonic_ms;
 use parking_lot::{Condvar, Mutex};
@@ -175,10 +175,12 @@ impl DirFlusher {
     /// One of the threads that sync the files of logs.
     fn run_syncs(&self) {
         while let Some(logs) = self.queue.pop() {
+            let began = Instant::now();
             match logs.as_slice() {
                 [log] => run(self, log),
                 logs => run_together(self, logs),
             }
+            self.queue.dir.client_delay().note_flush(began.elapsed());
         }
     }
 }

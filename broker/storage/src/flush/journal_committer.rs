@@ -303,7 +303,9 @@ impl JournalCommitter {
         taken.iter_mut().for_each(|(_, flush)| flush.note_lap(outcome.lap));
         // Lap 0 means that nothing was written, so the time says nothing about the disk.
         if outcome.lap > 0 {
-            let took_us = u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX);
+            let took = began.elapsed();
+            self.dir.client_delay().note_flush(took);
+            let took_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
             let recent_us = self.recent_commit_us.load(Ordering::Relaxed);
             let recent_us = took_us.max(recent_us - recent_us / DECAY_DIVISOR);
             self.recent_commit_us.store(recent_us, Ordering::Relaxed);

@@ -5,10 +5,13 @@
 //! A *lap* is one filling of a journal file; laps are numbered. *Retiring* one syncs its segments
 //! and clears the file, so that its entries are never replayed.
 
+use std::sync::Arc;
+
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::dir::log_dirs::LogDir;
 use crate::error::StorageError;
+use crate::segment::Segment;
 
 #[derive(Debug, Default)]
 pub(crate) struct JournalGuard {
@@ -27,12 +30,21 @@ impl JournalGuard {
     ///
     /// # Errors
     /// If the disk fails; the directory is offline then.
-    pub(crate) fn leave(
-        &self,
-        dir: &std::sync::Arc<LogDir>,
-    ) -> Result<MutexGuard<'_, u64>, StorageError> {
+    pub(crate) fn leave(&self, dir: &Arc<LogDir>) -> Result<MutexGuard<'_, u64>, StorageError> {
         let last_lap = self.last_lap.lock();
         dir.retire_journal_through(*last_lap)?;
         Ok(last_lap)
+    }
+
+    /// Retires the entries of closed segments, which get no new ones. The log's commits continue.
+    pub(crate) fn retire_closed(
+        &self,
+        dir: &Arc<LogDir>,
+        segments: &[Arc<Segment>],
+    ) -> Result<(), StorageError> {
+        // A commit in progress may have taken its batches before the segment was closed.
+        drop(self.last_lap.lock());
+        let laps = segments.iter().map(|segment| segment.last_lap());
+        dir.retire_journal_gently(laps.max().unwrap_or(0))
     }
 }

@@ -396,6 +396,7 @@ impl JournaledFlush<'_> {
     /// The commit may have reached this lap, whether it succeeded or not.
     pub(crate) fn note_lap(&mut self, lap: u64) {
         *self.last_lap = lap.max(*self.last_lap);
+        self.journaled.segment.note_lap(lap);
     }
 
     /// The commit is on disk. Returns the flushed offset, for [`LogSync::notify`], which has to

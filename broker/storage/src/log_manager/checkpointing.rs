@@ -30,7 +30,7 @@ impl LogManager {
     pub fn empty_journals(&self) {
         for dir in self.dirs.iter().filter(|dir| dir.is_responsive()) {
             // A directory that fails reports that by itself.
-            if dir.empty_journal_gently().is_ok() {
+            if dir.retire_journal_gently(u64::MAX).is_ok() {
                 dir.journal().shrink();
                 // A write error pauses the journal. Each checkpoint gives it another try.
                 dir.journal().resume();

@@ -445,10 +445,42 @@ fn a_checkpoint_syncs_one_segment_at_a_time_between_commits_and_a_truncation_all
         (count(FileOperation::SyncData, ".log"), count(FileOperation::SyncVolume, ""))
     };
     *hook.0.lock() = Some(Box::new(move || same.write(5, NOW_MS)));
-    assert_eq!(syncs_of(&|| log_dir.empty_journal_gently().unwrap()), (5, 0));
+    assert_eq!(syncs_of(&|| log_dir.retire_journal_gently(u64::MAX).unwrap()), (5, 0));
     *hook.0.lock() = None;
     let (_, volume_syncs) = syncs_of(&|| broker.log(0).truncate_to(0).unwrap());
     assert_eq!(volume_syncs, usize::from(log_dir.syncing(5) == Syncing::Later));
+}
+
+#[test]
+fn compaction_retires_only_laps_with_its_own_segments_and_never_syncs_the_volume() {
+    use super::compaction::{clean, compacted, contents, put, roll};
+
+    let (dir, faults, broker) = start();
+    (3..6).for_each(|partition| broker.create(partition));
+    let keyed = broker.log(0);
+    keyed.set_config(Arc::new(compacted()));
+    let write = |value| {
+        put(&keyed, BatchOptions::default(), &[("k", Some(value))]);
+        broker.commit(&[0]);
+        (1..6).for_each(|partition| broker.write(partition, NOW_MS));
+    };
+    let only_in_journal = || broker.log(1).offsets().synced < broker.log(1).log_end_offset();
+
+    ["a", "b"].into_iter().for_each(write);
+    roll(&keyed);
+    broker.manager.checkpoint();
+    ["c", "d"].into_iter().for_each(write);
+    keyed.set_high_watermark(keyed.log_end_offset());
+    clean(&keyed, NOW_MS);
+    assert!(only_in_journal(), "the lap has batches of the active segment only");
+
+    roll(&keyed);
+    clean(&keyed, NOW_MS);
+    assert!(!only_in_journal());
+    assert_eq!(faults.count(FileOperation::SyncVolume, ""), 0);
+    drop((keyed, broker));
+    let reopened = Journaled::open(dir.path(), FileSystem::real());
+    assert_eq!(contents(&reopened.log(0)), "k=d@3");
 }
 
 #[test]

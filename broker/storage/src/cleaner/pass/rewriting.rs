@@ -47,7 +47,7 @@ impl Pass<'_> {
         // The directory's journal (its write-ahead log) must have no entries for the sources: they
         // refer to positions in the old files. Retiring them is slow, so it happens
         // before the writer's lock is taken; the sources are closed and get no new entries.
-        self.log.retire_journal_entries()?;
+        self.log.retire_entries_of(sources)?;
         let mut writer = self.log.writer()?;
         if self.log.cleaning().is_moving() {
             return Ok(false);

@@ -12,6 +12,14 @@ pub(super) const TICK: Duration = Duration::from_millis(4);
 /// A file waits until it has this much: smaller writes would waste the disk's operations.
 pub(in crate::disk) const FILE_BYTES_MIN: u64 = 128 * 1024;
 
+/// The ends of many files add up, and a sync of the volume writes them all at once. So while the
+/// disk has time to spare, a file waits only until the disk has received this much since its oldest
+/// unwritten byte.
+pub(in crate::disk) const AGE_BYTES_MAX: u64 = 8 * 1024 * 1024;
+
+/// Less is never worth a write.
+pub(in crate::disk) const PIECE_BYTES_MIN: u64 = 16 * 1024;
+
 /// The most that a sync can find in its way. Twice the journal's largest commit, so that write-back
 /// keeps up with commits that follow each other.
 pub(in crate::disk) const STEP_BYTES_MAX: u64 = 2 * 1024 * 1024;

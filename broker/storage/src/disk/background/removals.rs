@@ -14,13 +14,11 @@ use ottla_common::platform::platform;
 use ottla_common::process::open_files::files_allowed;
 
 use crate::disk::activity::CallsInProgress;
+use crate::disk::client_delay::PAUSE_FACTOR;
 
 /// A multiple of the page cache's largest folio: cutting through one would zero bytes that a socket
 /// may still be sending.
 const STEP_BYTES: u64 = if cfg!(test) { 2 } else { 8 } * 1024 * 1024;
-
-/// After a step, the disk is left to others for this many times as long.
-const PAUSE_FACTOR: u32 = 3;
 
 /// Each takes a descriptor. Further files are freed at once.
 const FILES_MAX: usize = 256;

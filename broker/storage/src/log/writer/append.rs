@@ -272,6 +272,8 @@ impl LogWriter {
         })?;
         // Helps to tell when a full disk has room again.
         self.folder.dir().space().written();
+        let size_bytes: usize = placed.iter().map(|batch| batch.bytes.len()).sum();
+        self.folder.dir().client_delay().note_append(size_bytes as u64);
         for batch in placed {
             self.record(&segment, batch)?;
         }
@@ -285,7 +287,7 @@ impl LogWriter {
             max_timestamp: headers.iter().map(|header| header.max_timestamp).max().unwrap_or(-1),
             log_append_time_ms: if set_by_broker { first.header.max_timestamp } else { -1 },
             log_start_offset: offsets.start,
-            size_bytes: placed.iter().map(|batch| batch.bytes.len()).sum(),
+            size_bytes,
             duplicate: false,
             flush_due: has_rolled || offsets.end - offsets.flushed >= config.flush_messages,
         })
