@@ -2,7 +2,8 @@
 //!
 //! The generator must not be the bottleneck: batches are built before the start (`load.rs`) and
 //! requests are pipelined on several connections. With a rate, the latency of a request counts from
-//! the time at which it *should* have been sent, so that stalls of the cluster are included.
+//! the time at which it *should* have been sent, so that stalls of the cluster are included
+//! (`send_timer.rs`).
 
 mod connect;
 mod consume;
@@ -13,6 +14,7 @@ mod load;
 mod plan;
 mod produce;
 mod report;
+mod send_timer;
 mod transactions;
 
 use std::time::{Duration, Instant};

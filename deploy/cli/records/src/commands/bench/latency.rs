@@ -24,6 +24,7 @@ use tokio::sync::mpsc;
 use super::LatencyArguments;
 use super::produce::produce_request;
 use super::report::{Counters, ProgressDisplay, Summary};
+use super::send_timer::{SendTimer, sleep_until};
 use crate::context::Context;
 use crate::output::misuse;
 
@@ -158,11 +159,13 @@ async fn send(
         Ok(latency)
     });
     let mut value = vec![b'x'; arguments.record_size];
+    let mut timer = SendTimer::default();
     for number in 0..records {
-        let since_start = Duration::from_secs_f64(number as f64 / arguments.rate as f64);
-        let due = run.started + since_start;
-        tokio::time::sleep_until(due.into()).await;
-        let stamp = u64::try_from(since_start.as_nanos())?;
+        let due = run.started + Duration::from_secs_f64(number as f64 / arguments.rate as f64);
+        let ready_at = Instant::now();
+        sleep_until(due).await;
+        let due = timer.start_of(due, ready_at, Instant::now());
+        let stamp = u64::try_from((due - run.started).as_nanos())?;
         value[..8].copy_from_slice(&run.id.to_be_bytes());
         value[8..STAMP_SIZE].copy_from_slice(&stamp.to_be_bytes());
         let mut builder = BatchBuilder::new(BatchOptions::default());

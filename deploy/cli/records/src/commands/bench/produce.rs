@@ -23,6 +23,7 @@ use tokio::task::JoinSet;
 use super::leader_connections::{self, Budget, LeaderConnection};
 use super::load::{Load, LoadOptions, ProducerIdentity};
 use super::report::{Counters, ProgressDisplay, Summary, Timeline};
+use super::send_timer::{SendTimer, sleep_until};
 use super::{BenchProduceArguments, ExtentArguments, SendArguments, positive, transactions};
 
 /// The time that a leader may wait for its followers.
@@ -178,7 +179,7 @@ struct Sender {
 struct InFlight {
     pending: Pending<ProduceRequest>,
     records: usize,
-    /// The time at which it should have been sent.
+    /// The time from which its latency counts.
     due: Instant,
     bytes: u64,
 }
@@ -188,6 +189,7 @@ impl Sender {
         let mut latency = Latencies::default();
         let mut waiting: VecDeque<InFlight> = VecDeque::with_capacity(self.in_flight_max);
         let mut next = self.next(Instant::now(), &budget);
+        let (mut timer, mut ready_at) = (SendTimer::default(), Instant::now());
         while next.is_some() || !waiting.is_empty() {
             let may_send = next.is_some() && waiting.len() < self.in_flight_max;
             let (at, records) = next.unwrap_or_else(|| (Instant::now(), 0));
@@ -197,12 +199,15 @@ impl Sender {
                     if let Some(sent) = waiting.pop_front() {
                         self.acknowledged(&response?, &sent, &mut latency)?;
                     }
+                    if !may_send {
+                        ready_at = Instant::now();
+                    }
                 }
-                () = tokio::time::sleep_until(at.into()), if may_send => {
+                () = sleep_until(at), if may_send => {
                     let now = Instant::now();
-                    let due_at = if self.pause.is_some() { at } else { now };
+                    let due_at = self.pause.map_or(now, |_| timer.start_of(at, ready_at, now));
                     waiting.extend(self.send(due_at, records).await?);
-                    next = self.next(at, &budget);
+                    (next, ready_at) = (self.next(at, &budget), Instant::now());
                 }
             }
         }

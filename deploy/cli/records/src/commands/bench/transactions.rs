@@ -23,6 +23,7 @@ use tokio::task::JoinSet;
 
 use super::leader_connections::Budget;
 use super::report::{Counters, ProgressDisplay, Summary};
+use super::send_timer::SendTimer;
 use super::{BenchProduceArguments, SendArguments, positive};
 use crate::output::misuse;
 
@@ -228,20 +229,19 @@ struct TransactionWriter {
 
 impl TransactionWriter {
     async fn run(mut self, budget: Arc<Budget>) -> anyhow::Result<Timings> {
-        let mut due = Instant::now();
+        let (mut due, mut timer) = (Instant::now(), SendTimer::default());
         while !budget.is_over() {
             self.producer.begin_transaction().await?;
             let began = Instant::now();
             let mut records = 0;
             while !self.interval.is_over(records, began) && budget.take(1) == 1 {
-                match self.pause {
-                    Some(pause) => {
-                        due += pause;
-                        self.wait_until(due).await?;
-                    }
-                    None => due = Instant::now(),
+                let mut start = Instant::now();
+                if let Some(pause) = self.pause {
+                    due += pause;
+                    self.wait_until(due).await?;
+                    start = timer.start_of(due, start, Instant::now());
                 }
-                self.send(due).await?;
+                self.send(start).await?;
                 records += 1;
             }
             self.flush().await?;
