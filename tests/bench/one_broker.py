@@ -6,12 +6,14 @@ sync" Kafka's topic has `flush.messages=1`, and for "neither syncs" Ottla has `a
 In all cases, deleted topics are removed at once, and groups start without the initial rebalance delay.
 
 Kafka and an Ottla of each durability run from the beginning to the end. The load is one Java process (`PerfTools.java`).
-Each measurement gets a new topic of 6 partitions, which is first filled (for a producer, with a quarter of the records)
-and synced. Two warm-up rounds give Java time to compile Kafka and the load. Then each round runs every case on Ottla and
-on Kafka, in an order that changes from round to round. The table has the medians, with their range.
+Each measurement gets a new topic of 6 partitions, which is first filled (for a producer, with a twentieth of the
+records) and synced. Two shorter rounds give Java time to compile Kafka and the load. Then each round runs every case on Ottla
+and on Kafka, in an order that changes from round to round. A broker that has the same settings in two rows is measured
+once. The table has the medians, with their range.
 """
 
 import argparse
+import json
 import os
 import random
 import re
@@ -44,17 +46,25 @@ class Case(NamedTuple):
 
 
 CASES = [
-    Case("1 kB, acks=all", DEFAULTS, 1000, 200_000, "acks=all"),
-    Case("1 kB, acks=all", BOTH_SYNC, 1000, 60_000, "acks=all"),
-    Case("1 kB, acks=all", NEITHER_SYNCS, 1000, 200_000, "acks=all"),
-    Case("1 kB, acks=all, lz4, batches of 128 kB", DEFAULTS, 1000, 300_000,
+    Case("1 kB, acks=all", DEFAULTS, 1000, 1_500_000, "acks=all"),
+    Case("1 kB, acks=all", BOTH_SYNC, 1000, 200_000, "acks=all"),
+    Case("1 kB, acks=all", NEITHER_SYNCS, 1000, 1_500_000, "acks=all"),
+    Case("1 kB, acks=all, lz4, batches of 128 kB", DEFAULTS, 1000, 1_500_000,
          "acks=all compression.type=lz4 batch.size=131072"),
-    Case("100 B, acks=all, batches of 300 B", DEFAULTS, 100, 30_000, "acks=all batch.size=300 linger.ms=0"),
-    Case("100 B, acks=1", NEITHER_SYNCS, 100, 800_000, "acks=1"),
-    Case("consume 1 kB", DEFAULTS, 1000, 400_000),
-    Case("2,000 records/s of 1 kB, acks=all", DEFAULTS, 1000, 4_000, "acks=all linger.ms=0", rate=2000),
-    Case("2,000 records/s of 1 kB, acks=all", BOTH_SYNC, 1000, 4_000, "acks=all linger.ms=0", rate=2000),
+    Case("100 B, acks=all, batches of 300 B", DEFAULTS, 100, 400_000, "acks=all batch.size=300 linger.ms=0"),
+    Case("100 B, acks=1", NEITHER_SYNCS, 100, 8_000_000, "acks=1"),
+    Case("consume 1 kB", DEFAULTS, 1000, 1_500_000),
+    Case("2,000 records/s of 1 kB, acks=all", DEFAULTS, 1000, 20_000, "acks=all linger.ms=0", rate=2000),
+    Case("2,000 records/s of 1 kB, acks=all", BOTH_SYNC, 1000, 20_000, "acks=all linger.ms=0", rate=2000),
 ]
+
+
+def order(chance: random.Random, size: int) -> str:
+    """The start of an order in JSON: the names repeat, and the values do not."""
+    items = [
+        {"sku": chance.randbytes(6).hex(), "quantity": chance.randrange(1, 20), "cents": chance.randrange(100_000)}
+        for _ in range(size // 40)]
+    return json.dumps({"id": chance.randbytes(16).hex(), "customer": chance.randrange(10**7), "items": items})[:size]
 
 
 class Load:
@@ -75,12 +85,12 @@ class Load:
         sys.exit(f"the load ended with status {self.process.wait()}:\n{output[-2000:]}")
 
     def values_file(self, size):
-        """Values to choose from, so that the producer does not spend its time on random numbers. They compress well."""
+        """Values to choose from, so that the producer does not spend its time on random numbers."""
         path = os.path.join(self.folder.name, f"values-{size}")
-        words = random.Random(size)
-        with open(path, "w") as file:
-            for _ in range(100):
-                print((words.randbytes(10).hex() * size)[:size], file=file)
+        if not os.path.exists(path):
+            chance = random.Random(size)
+            with open(path, "w") as file:
+                file.writelines(order(chance, size) + "\n" for _ in range(10_000))
         return path
 
     def produce(self, server, topic, case):
@@ -108,13 +118,14 @@ class Load:
         syncs = server.kind == "kafka" and case.settings == BOTH_SYNC
         server.create_topic(topic, ["flush.messages=1"] * syncs)
         # Warms up the partitions for a producer, or writes the records that the consumer reads.
-        self.produce(server, topic, case._replace(records=case.records // 4) if case.properties else case)
+        self.produce(server, topic, case._replace(records=case.records // 20) if case.properties else case)
         # Otherwise earlier dirty pages would be written during the measurement.
         os.sync()
-        before = server.cpu_seconds()
+        before, began = server.cpu_seconds(), time.monotonic()
         figures = (self.produce if case.properties else self.consume)(server, topic, case)
         if case.rate < 0:
             figures["CPU s/GB"] = (server.cpu_seconds() - before) / (case.records * case.record_size / 1e9)
+            figures["s"] = time.monotonic() - began
         server.delete_topic(topic)
         return figures
 
@@ -129,7 +140,7 @@ def parsed():
     parser.add_argument("--ottla", required=True, metavar="PATH", help="the program `ottla`")
     parser.add_argument("--kafka", default=os.path.join(HERE, "..", "compat", "java", "kafka"), metavar="PATH",
                         help="the script that runs Kafka (default: tests/compat/java/kafka)")
-    parser.add_argument("--rounds", type=int, default=5, metavar="N", help="default: %(default)s")
+    parser.add_argument("--rounds", type=int, default=3, metavar="N", help="default: %(default)s")
     parser.add_argument("--only", nargs="+", default=[], metavar="WORD",
                         help="run only the cases whose name and settings contain all of these words")
     parser.add_argument("--config", nargs="+", default=[], metavar="KEY=VALUE", help="properties of Ottla's broker")
@@ -144,10 +155,14 @@ def rounds(load, servers, cases, count):
         p50, p99 = fdatasync_ms()
         title = f"round {number}" if number > 0 else "warm-up"
         print(f"{title}: fdatasync p50 {p50:.2f} ms, p99 {p99:.2f} ms, load {os.getloadavg()[0]:.1f}", flush=True)
+        measured = {}
         for case in cases:
             pair = [servers["page-cache" if case.settings == NEITHER_SYNCS else "ottla"], servers["kafka"]]
             for side in (0, 1) if number % 2 else (1, 0):
-                for unit, value in load.measure(pair[side], case).items():
+                key = (case.name, pair[side].kind, side == 1 and case.settings == BOTH_SYNC)
+                if key not in measured:
+                    measured[key] = load.measure(pair[side], case if number > 0 else case._replace(records=case.records // 5))
+                for unit, value in measured[key].items():
                     if number > 0:
                         figures.setdefault((case.name, case.settings, unit), ([], []))[side].append(value)
     figures["resident memory at the end", DEFAULTS, "MB"] = [[servers[kind].memory_mb()] for kind in ("ottla", "kafka")]
@@ -160,7 +175,7 @@ def print_table(figures):
         ours, theirs = map(statistics.median, values)
         cells = list(map(spread, values))
         # Kafka's memory follows from the heap that it is given.
-        ratio = f"{ours / theirs:.2f}" if theirs and row[2] != "MB" else ""
+        ratio = f"{ours / theirs:.2f}" if theirs and row[2] not in ("MB", "s") else ""
         print("| " + " | ".join([*row, *cells, ratio]) + " |")
 
 

@@ -1,10 +1,9 @@
 #!/usr/bin/env -S sh -c 'exec "${0%/*}/../harness/python" "$0" "$@"'
 """The latency of acks=all under a load that lasts, for Ottla, a warm Kafka and the bare disk, in alternated rounds.
 
-The load is `ottla bench produce`: records of 1 kB in batches of at most 16 KiB, on four connections to each broker. A
-request's latency counts from the time at which it was due. Ottla waits for the disk; Kafka has its defaults, and does
-not. `disk` is the limit: a loop that appends the same bytes to one file and syncs it. Ottla starts afresh in each round,
-so its first checkpoint, after a minute, is only measured with --seconds 60 or more.
+steady_load.py describes the load. Ottla waits for the disk; Kafka has its defaults, and does not. `disk` is the limit: a
+loop that appends the same bytes to one file and syncs it. Ottla starts afresh in each round, so its first checkpoint,
+after a minute, is only measured with --seconds 60 or more.
 
 With --jobs, Ottla does heavy work beside the load (steady_jobs.py), and Kafka does not run.
 """
@@ -13,153 +12,32 @@ import argparse
 import contextlib
 import itertools
 import json
-import mmap
-import os
 import signal
 import statistics
-import subprocess
 import sys
-import tempfile
-import threading
-import time
+from functools import partial
 
 from chart import timeline_chart
 from figures import spread
-from servers.local import Servers
-from servers.ports import free_ports
-from servers.process import until
-from single_broker import SingleBroker
-from steady_jobs import JOBS, Job
-
-HERE = os.path.dirname(os.path.abspath(__file__))
-FIGURES = ("p50_ms", "p99_ms", "p999_ms", "max_ms")
-KAFKA_WARM_UP_S = 40
-
-
-class Target:
-    """Runs the command line against a cluster."""
-
-    def __init__(self, ottla, servers, address, brokers=1):
-        self.command, self.servers, self.address, self.brokers = [ottla, "-b", address], servers, address, brokers
-
-    def attempt(self, *words):
-        return subprocess.run([*self.command, *map(str, words)], capture_output=True, text=True)
-
-    def run(self, *words):
-        done = self.attempt(*words)
-        if done.returncode != 0:
-            sys.exit(f"ottla {' '.join(map(str, words))}: {done.stderr}")
-        return done.stdout
-
-    def create(self, topic, partitions, configs=(), replicas=None):
-        flags = [word for config in configs for word in ("--config", config)]
-        self.run("topics", "create", topic, "-p", partitions, "-r", replicas or self.brokers, *flags)
-        # Kafka answers before its logs exist.
-        probe = ("bench", "produce", topic, "-n", partitions * 4, "--batch-size", "1KiB")
-        if "cleanup.policy=compact" not in configs:
-            until(lambda: self.attempt(*probe).returncode == 0, f"{topic} accepts records", pause_s=0.5)
-
-    def load(self, topic, megabytes, seconds):
-        return json.loads(self.run(
-            "--json", "bench", "produce", topic, "--rate", megabytes * 1000, "--connections", 4, "-d", f"{seconds}s", "--timeline"))
-
-
-@contextlib.contextmanager
-def started_ottla(arguments, configs):
-    with tempfile.TemporaryDirectory(prefix="steady-") as base, Servers(arguments.ottla, base) as servers:
-        if arguments.brokers == 1:
-            address = servers.add_dev(configs).address
-        else:
-            servers.add_coordinators()
-            ports = free_ports(arguments.brokers)
-            for node, port in enumerate(ports, 1):
-                servers.add_broker(node, port, configs)
-            address = f"127.0.0.1:{ports[0]}"
-        servers.start()
-        target = Target(arguments.ottla, servers, address, arguments.brokers)
-        target.run("cluster", "health", "--wait", "--brokers", arguments.brokers)
-        yield target
-
-
-@contextlib.contextmanager
-def memory_samples(servers):
-    """The resident memory of all servers in each second, in MB."""
-    samples, ended = [], threading.Event()
-
-    def sample():
-        while not ended.wait(1):
-            samples.append(servers.memory_mb())
-
-    thread = threading.Thread(target=sample)
-    thread.start()
-    try:
-        yield samples
-    finally:
-        ended.set()
-        thread.join()
-
-
-def measure(target, topic, megabytes, partitions, seconds, job):
-    target.create(topic, partitions, job.topic_configs)
-    job.prepare(target)
-    target.load(topic, megabytes, 3)
-    os.sync()
-    with memory_samples(target.servers) as memory_mb, job.running(target, topic):
-        result = target.load(topic, megabytes, seconds)
-    # Requests that were due but not sent by the end have no latency.
-    sent = result["records"] / (megabytes * 1000 * seconds)
-    return {**result["acknowledged_after"], "sent": sent, "timeline_ms": result["timeline_ms"], "memory_mb": memory_mb}
-
-
-def measure_disk(megabytes, seconds):
-    """Each millisecond's bytes wait from when they were due until a sync has ended."""
-    data, waits = memoryview(mmap.mmap(-1, 100 * megabytes * 1000 + 4096)), []
-    data[:] = os.urandom(len(data))
-    with tempfile.TemporaryDirectory(prefix="steady-") as folder:
-        file = os.open(f"{folder}/disk", os.O_CREAT | os.O_WRONLY | os.O_DIRECT)
-        os.sync()
-        began = time.monotonic()
-
-        def now_ms():
-            return (time.monotonic() - began) * 1000
-
-        def whole_blocks(milliseconds):
-            return -(-milliseconds * megabytes * 1000 // 4096) * 4096
-
-        while len(waits) < seconds * 1000:
-            time.sleep(max(0, len(waits) - now_ms()) / 1000)
-            due = range(len(waits), min(int(now_ms()) + 1, len(waits) + 100))
-            os.write(file, data[:whole_blocks(due.stop) - whole_blocks(due.start)])
-            os.fdatasync(file)
-            ended_ms = now_ms()
-            waits += [ended_ms - at for at in due]
-        os.close(file)
-    ranked = sorted(waits)
-    figures = [ranked[int(share * (len(ranked) - 1))] for share in (0.5, 0.99, 0.999, 1)]
-    return {**dict(zip(FIGURES, figures)), "timeline_ms": [max(waits[at:at + 1000]) for at in range(0, seconds * 1000, 1000)]}
+from steady_jobs import JOBS
+from steady_load import (
+    FIGURES, add_arguments, measure_disk, measure_kafka, measure_ottla, refuse_memory, undisturbed, warm_kafka)
 
 
 def run_one(arguments, kafka, server, job_name, megabytes, partitions):
     if server == "disk":
         return measure_disk(megabytes * arguments.brokers, arguments.seconds)
     if server == "kafka":
-        topic = f"steady-{time.time_ns()}"
-        result = measure(kafka, topic, megabytes, partitions, arguments.seconds, Job())
-        kafka.run("topics", "delete", topic)
-        # Its deletion must not fall into the next measurement.
-        data = os.path.join(kafka.servers.base, "broker-1", "data")
-        until(lambda: not any(name.startswith(topic) for name in os.listdir(data)), "Kafka has removed the topic")
-        return result
-    job = JOBS[job_name]()
-    with started_ottla(arguments, job.broker_configs) as target:
-        return measure(target, "steady", megabytes, partitions, arguments.seconds, job)
+        return measure_kafka(kafka, megabytes, partitions, arguments.seconds)
+    return measure_ottla(arguments, JOBS[job_name](), megabytes, partitions)
 
 
 def print_table(results):
-    print("\n| job | MB/s | partitions | server | p50 ms | p99 ms | p99.9 ms | max ms | MB in each third of the time |")
-    print("|---" * 9 + "|")
+    print("\n| job | MB/s | partitions | server | p50 ms | p99 ms | p99.9 ms | max ms | % stolen | repeats | MB in each third of the time |")
+    print("|---" * 11 + "|")
     for case, rounds in results.items():
         cells = [spread([each[figure] for each in rounds]) for figure in FIGURES]
+        cells += [spread([100 * each["stolen"] for each in rounds]), str(sum(each["repeats"] for each in rounds))]
         samples = rounds[-1].get("memory_mb", []) if case[-1] == "ottla" else []
         third = len(samples) // 3
         memory = ", ".join(f"{max(samples[part * third:][:third]):.0f}" for part in range(3)) if third else ""
@@ -182,12 +60,10 @@ def draw(results, path):
 
 def parsed():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--ottla", required=True, metavar="PATH", help="the program `ottla`")
-    parser.add_argument("--kafka", default=os.path.join(HERE, "..", "compat", "java", "kafka"), metavar="PATH")
+    add_arguments(parser)
     parser.add_argument("--mb", type=int, nargs="+", default=[50], help="MB/s; default: %(default)s")
     parser.add_argument("--partitions", type=int, nargs="+", default=[100], help="default: %(default)s")
     parser.add_argument("--seconds", type=int, default=30, help="of each measurement; default: %(default)s")
-    parser.add_argument("--rounds", type=int, default=3, help="default: %(default)s")
     parser.add_argument("--brokers", type=int, default=1, choices=(1, 3), help="with 3, each has a copy of every record")
     parser.add_argument("--jobs", nargs="+", default=["none"], choices=JOBS)
     parser.add_argument("--servers", nargs="+", choices=("disk", "kafka", "ottla"), help="default: all that can run")
@@ -203,9 +79,7 @@ def parsed():
     for job in arguments.jobs:
         if arguments.seconds < (least := JOBS[job].seconds_min(min(arguments.mb), max(arguments.partitions))):
             parser.error(f"the job {job} needs --seconds {least} at this rate and with these partitions")
-    kind = subprocess.run(["stat", "-f", "-c", "%T", tempfile.gettempdir()], capture_output=True, text=True).stdout
-    if kind.strip() == "tmpfs":
-        parser.error(f"{tempfile.gettempdir()} is in memory, where a sync costs nothing: set TMPDIR to a folder on a disk")
+    refuse_memory(parser)
     return arguments
 
 
@@ -214,17 +88,14 @@ def main():
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
     with contextlib.ExitStack() as cleanup:
         if "kafka" in arguments.servers:
-            subprocess.run([arguments.kafka, "fetch"], check=True, stdout=subprocess.DEVNULL)
-            broker = cleanup.enter_context(SingleBroker("kafka", arguments, ["log.segment.delete.delay.ms=100", "log.initial.task.delay.ms=0"]))
-            broker.create_topic("warm-up")
-            kafka = Target(arguments.ottla, broker, broker.bootstrap)
-            kafka.load("warm-up", 50, KAFKA_WARM_UP_S)
+            kafka = cleanup.enter_context(warm_kafka(arguments))
         for number in range(arguments.rounds):
             for job, megabytes in itertools.product(arguments.jobs, arguments.mb):
                 # The disk's loop knows no partitions and no jobs.
                 disk = {}
                 for partitions, server in itertools.product(arguments.partitions, arguments.servers[::-1 if number % 2 else 1]):
-                    result = disk.get(server) or run_one(arguments, kafka, server, job, megabytes, partitions)
+                    attempt = partial(run_one, arguments, kafka, server, job, megabytes, partitions)
+                    result = disk.get(server) or undisturbed(attempt, arguments.attempts)
                     if server == "disk":
                         disk[server] = result
                     results.setdefault((job, megabytes, partitions, server), []).append(result)

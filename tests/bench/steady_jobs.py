@@ -6,8 +6,11 @@ import math
 import os
 import random
 import subprocess
+import threading
 import time
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from typing import Any
 
 from confluent_kafka import Producer
 from servers.process import Failed
@@ -102,6 +105,37 @@ class Retention(Job):
         expect(not any(file.endswith("/" + "0" * 20 + ".log") for file in segments(target, topic)), "retention reached every log")
 
 
+class Everything(Retention):
+    """Retention with its consumer, and a compacted topic that gets 2 MB/s for 10,000 keys."""
+    broker_configs = (*Retention.broker_configs, "log.cleaner.backoff.ms=5000")
+
+    def prepare(self, target: Any) -> None:
+        target.create("keyed", 1, ["cleanup.policy=compact", "segment.bytes=67108864"])
+
+    def produce(self, address: str, ended: threading.Event) -> int:
+        """Returns the bytes that were acknowledged."""
+        producer, chance = Producer({"bootstrap.servers": address}), random.Random(1)
+        sizes: list[int] = []
+        while not ended.wait(0.05):
+            for _ in range(10):
+                producer.produce("keyed", chance.randbytes(10_000), str(chance.randrange(10_000)),
+                                 on_delivery=lambda error, message: sizes.append(0 if error else len(message)))
+            producer.poll(0)
+        producer.flush()
+        return sum(sizes)
+
+    @contextlib.contextmanager
+    def running(self, target: Any, topic: str) -> Iterator[None]:
+        ended = threading.Event()
+        with ThreadPoolExecutor(1) as pool, super().running(target, topic):
+            produced = pool.submit(self.produce, target.address, ended)
+            try:
+                yield
+            finally:
+                ended.set()
+        expect(stored_gb(target, "keyed") / target.brokers < 0.9 * produced.result() / 1e9, "the topic was compacted")
+
+
 class WithBacklog(Job):
     def prepare(self, target):
         target.create("backlog", 2, replicas=1)
@@ -136,6 +170,10 @@ class ColdReader(WithBacklog):
 
 
 class CatchUp(WithBacklog):
+    @staticmethod
+    def seconds_min(megabytes: int, partitions: int) -> int:
+        return 60
+
     def begin(self, target, topic):
         target.run("topics", "alter", "backlog", "--replication-factor", 2)
 
@@ -162,4 +200,4 @@ class Compaction(Job):
 
 JOBS = {
     "none": Job, "rolls": Rolls, "checkpoints": Checkpoints, "retention": Retention, "deletion": Deletion,
-    "compaction": Compaction, "cold-reader": ColdReader, "catch-up": CatchUp}
+    "compaction": Compaction, "cold-reader": ColdReader, "catch-up": CatchUp, "everything": Everything}

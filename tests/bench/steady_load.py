@@ -1,0 +1,200 @@
+"""The steady load, and the servers that steady.py and highest_rate.py put it on.
+
+The load is `ottla bench produce`: records of 1 kB in batches of at most 16 KiB, on four connections to each broker, each
+with up to five requests in flight. A request's latency counts from the time at which it was due.
+"""
+
+import argparse
+import contextlib
+import json
+import mmap
+import os
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+from collections.abc import Callable, Iterator
+from typing import Any
+
+from servers.local import Servers
+from servers.ports import free_ports
+from servers.process import until
+from single_broker import SingleBroker
+from steady_jobs import Job
+
+KAFKA = os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "compat", "java", "kafka")
+KAFKA_WARM_UP_S = 40
+FIGURES = ("p50_ms", "p99_ms", "p999_ms", "max_ms")
+# A virtual machine whose host takes more of its processor time measures the host.
+STOLEN_MAX = 0.02
+
+Result = dict[str, Any]
+
+
+class Target:
+    """Runs the command line against a cluster."""
+
+    def __init__(self, ottla, servers, address, brokers=1):
+        self.command, self.servers, self.address, self.brokers = [ottla, "-b", address], servers, address, brokers
+
+    def attempt(self, *words):
+        return subprocess.run([*self.command, *map(str, words)], capture_output=True, text=True)
+
+    def run(self, *words):
+        done = self.attempt(*words)
+        if done.returncode != 0:
+            sys.exit(f"ottla {' '.join(map(str, words))}: {done.stderr}")
+        return done.stdout
+
+    def create(self, topic, partitions, configs=(), replicas=None):
+        flags = [word for config in configs for word in ("--config", config)]
+        self.run("topics", "create", topic, "-p", partitions, "-r", replicas or self.brokers, *flags)
+        # Kafka answers before its logs exist.
+        probe = ("bench", "produce", topic, "-n", partitions * 4, "--batch-size", "1KiB")
+        if "cleanup.policy=compact" not in configs:
+            until(lambda: self.attempt(*probe).returncode == 0, f"{topic} accepts records", pause_s=0.5)
+
+    def load(self, topic, megabytes, seconds):
+        return json.loads(self.run(
+            "--json", "bench", "produce", topic, "--rate", megabytes * 1000, "--connections", 4, "-d", f"{seconds}s", "--timeline"))
+
+
+@contextlib.contextmanager
+def started_ottla(arguments, configs):
+    with tempfile.TemporaryDirectory(prefix="steady-") as base, Servers(arguments.ottla, base) as servers:
+        if arguments.brokers == 1:
+            address = servers.add_dev(configs).address
+        else:
+            servers.add_coordinators()
+            ports = free_ports(arguments.brokers)
+            for node, port in enumerate(ports, 1):
+                servers.add_broker(node, port, configs)
+            address = f"127.0.0.1:{ports[0]}"
+        servers.start()
+        target = Target(arguments.ottla, servers, address, arguments.brokers)
+        target.run("cluster", "health", "--wait", "--brokers", arguments.brokers)
+        yield target
+
+
+@contextlib.contextmanager
+def memory_samples(servers):
+    """The resident memory of all servers in each second, in MB."""
+    samples, ended = [], threading.Event()
+
+    def sample():
+        while not ended.wait(1):
+            samples.append(servers.memory_mb())
+
+    thread = threading.Thread(target=sample)
+    thread.start()
+    try:
+        yield samples
+    finally:
+        ended.set()
+        thread.join()
+
+
+def measure(target, topic, megabytes, partitions, seconds, job):
+    target.create(topic, partitions, job.topic_configs)
+    job.prepare(target)
+    target.load(topic, megabytes, 3)
+    os.sync()
+    with memory_samples(target.servers) as memory_mb, job.running(target, topic):
+        ticks = processor_ticks()
+        result = target.load(topic, megabytes, seconds)
+        stolen = stolen_since(ticks)
+    # Requests that were due but not sent by the end have no latency.
+    sent = result["records"] / (megabytes * 1000 * seconds)
+    return {**result["acknowledged_after"], "sent": sent, "stolen": stolen, "timeline_ms": result["timeline_ms"], "memory_mb": memory_mb}
+
+
+def measure_disk(megabytes, seconds):
+    """Each millisecond's bytes wait from when they were due until a sync has ended."""
+    data, waits = memoryview(mmap.mmap(-1, 100 * megabytes * 1000 + 4096)), []
+    data[:] = os.urandom(len(data))
+    with tempfile.TemporaryDirectory(prefix="steady-") as folder:
+        file = os.open(f"{folder}/disk", os.O_CREAT | os.O_WRONLY | os.O_DIRECT)
+        os.sync()
+        began, ticks = time.monotonic(), processor_ticks()
+
+        def now_ms():
+            return (time.monotonic() - began) * 1000
+
+        def whole_blocks(milliseconds):
+            return -(-milliseconds * megabytes * 1000 // 4096) * 4096
+
+        while len(waits) < seconds * 1000:
+            time.sleep(max(0, len(waits) - now_ms()) / 1000)
+            due = range(len(waits), min(int(now_ms()) + 1, len(waits) + 100))
+            os.write(file, data[:whole_blocks(due.stop) - whole_blocks(due.start)])
+            os.fdatasync(file)
+            ended_ms = now_ms()
+            waits += [ended_ms - at for at in due]
+        stolen = stolen_since(ticks)
+        os.close(file)
+    ranked = sorted(waits)
+    figures = [ranked[int(share * (len(ranked) - 1))] for share in (0.5, 0.99, 0.999, 1)]
+    timeline_ms = [max(waits[at:at + 1000]) for at in range(0, seconds * 1000, 1000)]
+    return {**dict(zip(FIGURES, figures)), "stolen": stolen, "timeline_ms": timeline_ms}
+
+
+@contextlib.contextmanager
+def warm_kafka(arguments: argparse.Namespace) -> Iterator[Target]:
+    subprocess.run([arguments.kafka, "fetch"], check=True, stdout=subprocess.DEVNULL)
+    with SingleBroker("kafka", arguments, ["log.segment.delete.delay.ms=100", "log.initial.task.delay.ms=0"]) as broker:
+        broker.create_topic("warm-up")
+        kafka = Target(arguments.ottla, broker, broker.bootstrap)
+        kafka.load("warm-up", 50, KAFKA_WARM_UP_S)
+        yield kafka
+
+
+def measure_kafka(kafka: Target, megabytes: int, partitions: int, seconds: int) -> Result:
+    topic = f"steady-{time.time_ns()}"
+    result = measure(kafka, topic, megabytes, partitions, seconds, Job())
+    kafka.run("topics", "delete", topic)
+    # Its deletion must not fall into the next measurement.
+    data = os.path.join(kafka.servers.base, "broker-1", "data")
+    until(lambda: not any(name.startswith(topic) for name in os.listdir(data)), "Kafka has removed the topic")
+    return result
+
+
+def measure_ottla(arguments: argparse.Namespace, job: Job, megabytes: int, partitions: int) -> Result:
+    with started_ottla(arguments, job.broker_configs) as target:
+        return measure(target, "steady", megabytes, partitions, arguments.seconds, job)
+
+
+def processor_ticks() -> tuple[int, int]:
+    """Those that the host has taken, and all."""
+    with open("/proc/stat") as file:
+        ticks = [int(word) for word in file.readline().split()[1:9]]
+    return ticks[-1], sum(ticks)
+
+
+def stolen_since(before: tuple[int, int]) -> float:
+    stolen, total = (now - then for now, then in zip(processor_ticks(), before))
+    return stolen / total
+
+
+def undisturbed(attempt: Callable[[], Result], attempts: int) -> Result:
+    """Repeats a measurement while the host disturbs it, whatever its figures are. The last attempt counts."""
+    for repeats in range(attempts):
+        result = attempt()
+        if result["stolen"] <= STOLEN_MAX:
+            break
+        print(f"the host took {result['stolen']:.0%} of the processor time; the p99 was {result['p99_ms']:.1f} ms", flush=True)
+    return {**result, "repeats": repeats}
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--ottla", required=True, metavar="PATH", help="the program `ottla`")
+    parser.add_argument("--kafka", default=KAFKA, metavar="PATH")
+    parser.add_argument("--rounds", type=int, default=3, help="default: %(default)s")
+    parser.add_argument("--attempts", type=int, default=3, choices=range(1, 100), metavar="N",
+                        help=f"of a measurement in which the host takes over {STOLEN_MAX:.0%}% of the processor time; default: %(default)s")
+
+
+def refuse_memory(parser: argparse.ArgumentParser) -> None:
+    kind = subprocess.run(["stat", "-f", "-c", "%T", tempfile.gettempdir()], capture_output=True, text=True).stdout
+    if kind.strip() == "tmpfs":
+        parser.error(f"{tempfile.gettempdir()} is in memory, where a sync costs nothing: set TMPDIR to a folder on a disk")
