@@ -647,11 +647,17 @@ impl DataFile {
         BegunSync { writes: self.slot.ended_writes(), length }
     }
 
-    /// Everything written before [`DataFile::begin_sync`] is on disk.
-    pub(crate) fn end_sync(&self, begun: &BegunSync) {
+    /// The volume was synced. Returns whether everything written before [`DataFile::begin_sync`] is
+    /// on disk: a sync of this file alone may have been the only one to learn of lost data.
+    #[must_use]
+    pub(crate) fn end_sync(&self, begun: &BegunSync) -> bool {
+        if self.write_back.has_failed() {
+            return false;
+        }
         self.slot.note_synced(begun.writes);
         if let Some(hook) = &self.file_system.hook {
             hook.synced(&self.path, begun.length);
         }
+        true
     }
 }

@@ -97,8 +97,7 @@ pub(crate) fn sync_files(volume: Option<&Volume>, files: &[&DataFile]) -> Result
     if let Some(volume) = volume.filter(|_| is_together) {
         let begun: Vec<_> = files.iter().map(|file| file.begin_sync()).collect();
         // After an error, each file finds out whether it is affected.
-        if volume.sync().is_ok() {
-            files.iter().zip(&begun).for_each(|(file, begun)| file.end_sync(begun));
+        if volume.sync().is_ok() && files.iter().zip(&begun).all(|(file, at)| file.end_sync(at)) {
             return Ok(());
         }
     }

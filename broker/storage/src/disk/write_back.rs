@@ -115,6 +115,11 @@ impl WriteBack {
         unwritten.range.start = unwritten.range.end;
     }
 
+    /// Waits for a call in progress.
+    pub(super) fn has_failed(&self) -> bool {
+        self.failure.lock().is_some()
+    }
+
     fn wait_for(&self, call: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
         let mut failure = self.failure.lock();
         if let Some(cause) = &*failure {
@@ -156,6 +161,7 @@ impl WriteBackStep {
 
 #[cfg(test)]
 mod tests {
+    use super::super::files::FileSystem;
     use super::super::open_files::OpenFiles;
     use super::*;
 
@@ -211,11 +217,20 @@ mod tests {
     }
 
     #[test]
+    fn a_sync_of_the_volume_does_not_count_for_a_file_whose_own_sync_has_failed() {
+        let file = FileSystem::real().open("/dev/null".as_ref()).unwrap();
+        assert!(file.end_sync(&file.begin_sync()));
+        let begun = file.begin_sync();
+        file.sync_data().unwrap_err();
+        assert!(!file.end_sync(&begun));
+    }
+
+    #[test]
     fn every_sync_reports_an_error_that_write_back_has_taken_from_the_kernel() {
         let (file, handle) = opened();
         assert!(file.note_append(0..MIN, BUSY));
         file.take_turn(MIN).0.unwrap().run(|| Err(rustix::io::Errno::IO.into()));
-        assert!(*file.activity.has_failed_write_back.lock());
+        assert!(*file.activity.has_failed_write_back.lock() && file.has_failed());
         for _ in 0..2 {
             let error = file.sync(&handle).unwrap_err().to_string();
             assert!(error.contains("Input/output error"), "{error}");

@@ -320,7 +320,7 @@ fn run_together(dir: &DirFlusher, logs: &[Arc<Log>]) {
     }
     // No listener is called before the flushes of all logs have ended and released their locks.
     let end_flush = |begun: Option<BegunFlush<'_>>| match begun {
-        Some(begun) if synced.is_ok() => Some(begun.end()),
+        Some(begun) if synced.is_ok() && begun.end_syncs() => Some(begun.end()),
         begun => {
             begun.inspect(BegunFlush::abort);
             None

@@ -376,12 +376,14 @@ impl LogSync {
 }
 
 impl BegunFlush<'_> {
-    /// The volume was synced. Returns the flushed offset if it moved, for [`LogSync::notify`],
-    /// which has to wait until all flushes that began together have ended.
+    /// The volume was synced. Returns whether that holds for this log's files.
+    pub(crate) fn end_syncs(&self) -> bool {
+        self.files.iter().all(|(segment, begun)| segment.file().end_sync(begun))
+    }
+
+    /// After [`BegunFlush::end_syncs`]. Returns the flushed offset if it moved, for
+    /// [`LogSync::notify`], which has to wait until all flushes that began together have ended.
     pub(crate) fn end(mut self) -> Option<i64> {
-        for (segment, begun) in &self.files {
-            segment.file().end_sync(begun);
-        }
         *self.flushing = self.end;
         self.log.note_synced(&self.before)
     }
