@@ -137,8 +137,10 @@ class Everything(Retention):
 
 
 class WithBacklog(Job):
+    partitions = 2
+
     def prepare(self, target):
-        target.create("backlog", 2, replicas=1)
+        target.create("backlog", self.partitions, replicas=1)
         target.run("bench", "produce", "backlog", "-n", BACKLOG_GB * 10**6, "--batch-size", "512KiB")
 
 
@@ -169,7 +171,10 @@ class ColdReader(WithBacklog):
         target.run("bench", "consume", "backlog", "--no-check")
 
 
-class CatchUp(WithBacklog):
+class CatchUp(ColdReader):
+    # More than fit into one response.
+    partitions = 96
+
     @staticmethod
     def seconds_min(megabytes: int, partitions: int) -> int:
         return 60

@@ -2,6 +2,7 @@
 
 mod acknowledged;
 mod bad_disks;
+mod catching_up;
 mod good_copies;
 mod lost_coordinators;
 mod resignation;

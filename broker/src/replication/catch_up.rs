@@ -3,12 +3,12 @@
 //! clock.
 //!
 //! A partition is *behind* if the follower's last read ended before the high watermark. Such a
-//! replica is not in sync, so no producer waits for it. A *step* lasts from a read of backlog until
-//! the follower reports that it has the records. If the step held up new records on the same
-//! connection, or flushes on the leader's disk, the backlog pauses in proportion.
+//! replica is not in sync. A *step* lasts from a read of backlog until the follower reports that it
+//! has the records. If the step held up new records on the same connection, or flushes on the
+//! leader's disk, the backlog pauses in proportion.
 //!
-//! A partition takes part in a pause only while it is copied much faster than it grows. So pauses
-//! never keep a replica from catching up.
+//! A partition takes part in a pause only while it is copied much faster than it grows, and can
+//! commit without this replica. So pauses neither keep it from catching up nor prolong an outage.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -97,7 +97,8 @@ impl CatchUpPace {
             let held_up = took.saturating_sub(self.round_trip_min.unwrap_or_default());
             pause = pause.max(held_up.saturating_mul(PAUSE_FACTOR));
         }
-        self.paused_until = Some(now + pause.min(PAUSE_MAX));
+        // Partitions that cannot wait make steps during a pause.
+        self.paused_until = self.paused_until.max(Some(now + pause.min(PAUSE_MAX)));
     }
 
     /// The partition has left the session.
@@ -106,7 +107,7 @@ impl CatchUpPace {
         self.step.take_if(|step| step.key == key);
     }
 
-    /// The partition's next batch did not fit. A large one is only sent at the head of a response.
+    /// The partition's next read does not wait.
     pub(crate) fn hurry(&mut self, key: Key) {
         if let Some(behind) = self.behind.get_mut(&key) {
             behind.can_wait = false;
@@ -122,8 +123,11 @@ impl CatchUpPace {
         can_wait
     }
 
-    pub(crate) fn next(&mut self, now: Instant) -> Option<Key> {
+    pub(crate) fn resume_if_due(&mut self, now: Instant) {
         self.paused_until.take_if(|until| *until <= now);
+    }
+
+    pub(crate) fn next(&mut self) -> Option<Key> {
         if self.paused_until.is_some() { None } else { self.waiting.pop_front() }
     }
 
@@ -173,12 +177,14 @@ mod tests {
             self.pace.note_position(OLD, fetch_offset, self.now + MS);
             (self.fetch_offset, self.now) = (next_offset, self.now + 10 * MS);
             self.pace.note_position(OLD, next_offset, self.now);
-            if !self.pace.defer(OLD) || self.pace.next(self.now).is_some() {
+            self.pace.resume_if_due(self.now);
+            if !self.pace.defer(OLD) || self.pace.next().is_some() {
                 return Duration::ZERO;
             }
             let paused_at = std::mem::replace(&mut self.now, self.pace.resumes_at().unwrap());
             assert!(!self.pace.defer(NEW));
-            assert_eq!(self.pace.next(self.now), Some(OLD));
+            self.pace.resume_if_due(self.now);
+            assert_eq!(self.pace.next(), Some(OLD));
             self.now - paused_at
         }
     }
@@ -192,6 +198,15 @@ mod tests {
         assert_eq!(leader.step(7 * MS), 7 * MS);
         assert_eq!(leader.step(Duration::from_secs(60)), PAUSE_MAX);
         assert_eq!(leader.step(Duration::ZERO), Duration::ZERO);
+    }
+
+    #[test]
+    fn a_step_during_a_pause_does_not_shorten_it() {
+        let mut leader = Leader::new();
+        let until = leader.now + 100 * MS;
+        leader.pace.paused_until = Some(until);
+        leader.step(MS);
+        assert_eq!(leader.now, until);
     }
 
     #[test]
@@ -218,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_waits_no_more_once_its_batch_did_not_fit_or_it_has_left() {
+    fn a_partition_waits_no_more_once_it_is_hurried_or_it_has_left() {
         for end in [CatchUpPace::hurry, CatchUpPace::forget] {
             let mut leader = Leader::new();
             assert_eq!(leader.step(MS), MS);

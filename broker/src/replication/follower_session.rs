@@ -96,6 +96,7 @@ impl State {
     }
 
     fn pop_due(&mut self) -> Option<Key> {
+        self.catch_up.resume_if_due(Instant::now());
         while let Some(key) = self.due.pop_front() {
             let is_crossed =
                 |entry: &Entry| entry.last_sent == Some((self.epoch - 1, entry.position));
@@ -105,7 +106,7 @@ impl State {
                 return Some(key);
             }
         }
-        self.catch_up.next(Instant::now())
+        self.catch_up.next()
     }
 }
 
@@ -244,6 +245,7 @@ impl FollowerSession {
             && !std::mem::replace(&mut entry.is_due, true)
         {
             state.due.push_front(key);
+            // A large batch is only sent at the head of a response.
             state.catch_up.hurry(key);
         }
     }
@@ -258,6 +260,11 @@ impl FollowerSession {
     /// See [`CatchUpPace::note_sent`].
     pub(crate) fn note_sent(&self, key: Key, sent: SentRecords, disk_pause: Duration) {
         self.state.lock().catch_up.note_sent(key, sent, disk_pause);
+    }
+
+    /// See [`CatchUpPace::hurry`].
+    pub(crate) fn hurry(&self, key: Key) {
+        self.state.lock().catch_up.hurry(key);
     }
 
     /// When partitions that wait in a pause can be sent.
@@ -373,8 +380,9 @@ mod tests {
         assert_eq!(due(&session), [(1, 6)]);
         tokio::time::sleep_until(session.resumes_at().unwrap()).await;
         [0, 1].into_iter().for_each(|partition| session.mark(key(partition)));
-        assert_eq!(due(&session), [(1, 6), (0, 5)]);
-        assert_eq!(session.resumes_at(), None);
+        assert_eq!(session.next_due().unwrap().0, key(1));
+        assert_eq!(session.resumes_at(), None, "a fetch that ends here must not wake at once");
+        assert_eq!(due(&session), [(0, 5)]);
     }
 
     #[test]

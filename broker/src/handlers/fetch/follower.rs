@@ -237,7 +237,7 @@ struct Fetch {
     found: Vec<(Key, PartitionData)>,
     /// The total size of the records.
     size: usize,
-    /// Whether the follower must learn of something other than records.
+    /// Whether the response must not wait for more records.
     is_urgent: bool,
 }
 
@@ -291,7 +291,8 @@ impl Fetch {
                 Ok((read, partition)) => {
                     let has_more = partition.log_end_offset() > position.fetch_offset;
                     if read.records.is_empty() && read.diverging_epoch.is_none() && has_more {
-                        // Its next batch does not fit any more.
+                        // Its next batch does not fit any more, so waiting would add nothing.
+                        self.is_urgent |= self.size > 0;
                         self.session.put_back(key);
                         return;
                     }
@@ -320,9 +321,15 @@ impl Fetch {
         let PartitionRead { next_offset, high_watermark, .. } = *read;
         let fetch_offset = position.fetch_offset;
         let sent = SentRecords { fetch_offset, next_offset, high_watermark, read_began };
-        let pause = || partition.pause_after_read(read, read_began.elapsed());
-        self.session.note_sent(key, sent, sent.is_backlog().then(pause).unwrap_or_default());
         self.session.note_in_flight(key, position, self.epoch);
+        if !sent.is_backlog() {
+            return self.session.note_sent(key, sent, Duration::ZERO);
+        }
+        self.session.note_sent(key, sent, partition.pause_after_read(read, read_began.elapsed()));
+        // Producers wait for this replica after all.
+        if !partition.commits() {
+            self.session.hurry(key);
+        }
     }
 
     fn throttle(&self) -> &Throttle {
@@ -342,12 +349,12 @@ impl Fetch {
     async fn respond_later(mut self, deadline: Instant) -> Result<EncodedFrame, Close> {
         loop {
             let wakes_at = self.session.resumes_at().map_or(deadline, |at| at.min(deadline));
-            let is_late = tokio::time::timeout_at(wakes_at, self.session.changed()).await.is_err();
+            let _ = tokio::time::timeout_at(wakes_at, self.session.changed()).await;
             if self.session.is_overtaken(self.epoch) {
                 return self.respond();
             }
             self.read().await;
-            if (is_late && wakes_at == deadline) || self.is_enough() {
+            if Instant::now() >= deadline || self.is_enough() {
                 return self.respond();
             }
         }

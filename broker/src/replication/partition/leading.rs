@@ -329,6 +329,11 @@ impl Partition {
             && self.isr().is_some_and(|isr| !isr.contains(&follower))
     }
 
+    /// Whether this broker leads, and has enough replicas in sync to commit records.
+    pub(crate) fn commits(&self) -> bool {
+        self.with_leadership(|leadership, settings| leadership.commits(settings)).unwrap_or(false)
+    }
+
     pub fn isr(&self) -> Option<Vec<BrokerId>> {
         self.with_leadership(|leadership, _| leadership.isr().to_vec())
     }

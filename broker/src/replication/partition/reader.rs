@@ -74,7 +74,7 @@ impl Partition {
     /// How long to leave the disk to producers after a read of old records.
     pub(crate) fn pause_after_read(&self, read: &PartitionRead, took: Duration) -> Duration {
         let step = JobStep { took, bytes: read.records.len() as u64 };
-        self.log().dir().client_delay().pause_after(step, Instant::now())
+        self.log().dir().client_delay().pause_after_read(step, Instant::now())
     }
 
     /// Returns `None` rather than wait for the disk.

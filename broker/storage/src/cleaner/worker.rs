@@ -142,13 +142,20 @@ impl Shared {
 
     /// Counts bytes read or written, and sleeps to keep to the rate limit. Returns `false` if the
     /// thread has to stop.
-    fn spend(&self, bytes: u64) -> bool {
+    fn spend(&self, step: &Cell<Step>, bytes: u64) -> bool {
         let Some(allowance) = &self.allowance else { return !*self.stopping.lock() };
         let wait_micros = allowance.lock().spend(bytes, self.clock.monotonic_micros());
         match wait_micros >= WAIT_MICROS_MIN {
-            true => self.wait(Duration::from_micros(wait_micros)),
+            true => self.pause(step, Duration::from_micros(wait_micros)),
             false => !*self.stopping.lock(),
         }
+    }
+
+    /// [`Shared::wait`] within a pass. A new step begins afterwards.
+    fn pause(&self, step: &Cell<Step>, duration: Duration) -> bool {
+        let continues = duration.is_zero() || self.wait(duration);
+        step.set(Step::begin());
+        continues
     }
 
     /// Adds bytes to the current step, and pauses after a step that has delayed producers. Returns
@@ -160,10 +167,7 @@ impl Shared {
             step.set(Step { began, bytes: done.bytes });
             return true;
         }
-        let pause = log.dir().client_delay().pause_after(done, now);
-        let continues = pause.is_zero() || self.wait(pause);
-        step.set(Step::begin());
-        continues
+        self.pause(step, log.dir().client_delay().pause_after_compaction(done, now))
     }
 
     /// A clock that is ahead would expire tombstones that readers still need.
@@ -256,7 +260,7 @@ impl Shared {
     fn clean_one(&self, log: &Log, part: &Cleanable, now_ms: i64) {
         let began_ms = self.clock.monotonic_ms();
         let step = Cell::new(Step::begin());
-        let spend = |bytes| self.spend(bytes) && self.yield_disk(log, &step, bytes);
+        let spend = |bytes| self.yield_disk(log, &step, bytes) && self.spend(&step, bytes);
         let result = pass::clean(log, part, &self.config, now_ms, &spend);
         let ended_ms = self.clock.monotonic_ms();
         let took_ms = ended_ms.saturating_sub(began_ms);

@@ -475,6 +475,7 @@ fn compaction_retires_only_laps_with_its_own_segments_and_never_syncs_the_volume
     assert!(only_in_journal(), "the lap has batches of the active segment only");
 
     roll(&keyed);
+    faults.calls.lock().clear();
     clean(&keyed, NOW_MS);
     assert!(!only_in_journal());
     assert_eq!(faults.count(FileOperation::SyncVolume, ""), 0);

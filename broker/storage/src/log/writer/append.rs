@@ -273,7 +273,7 @@ impl LogWriter {
         // Helps to tell when a full disk has room again.
         self.folder.dir().space().written();
         let size_bytes: usize = placed.iter().map(|batch| batch.bytes.len()).sum();
-        self.folder.dir().client_delay().note_append(size_bytes as u64);
+        self.folder.dir().client_delay().note_append(size_bytes as u64, config.cleanup_compact);
         for batch in placed {
             self.record(&segment, batch)?;
         }
