@@ -26,6 +26,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Instant;
 
+use ottla_common::platform::is_portable;
 use parking_lot::Mutex;
 use tracing::{debug, warn};
 
@@ -36,7 +37,7 @@ use crate::disk::files::{DataFile, FileSystem};
 use crate::disk::volume::{Volume, sync_files};
 use file::{FILE_BYTES_MIN, JournalFile};
 use format::{BLOCK_BYTES, CommitBuffer, LapId};
-use policy::{Backlog, DiskSpeed, LAP_BYTES_MIN};
+use policy::{Backlog, DiskSpeed, LAP_BYTES_MIN, rest_after};
 
 /// Each file takes at most one in this many of the bytes that the volume has free for the journal.
 const FREE_SPACE_DIVISOR: u64 = 16;
@@ -81,6 +82,8 @@ struct Laps {
     last_number: u64,
     /// The size at which a lap ends, as of the last commit.
     lap_bytes_max: u64,
+    /// Until then, only a full lap ends.
+    rests_until: Option<Instant>,
     has_files: bool,
     /// Set after an error, until [`Journal::resume`].
     is_paused: bool,
@@ -229,9 +232,11 @@ impl Journal {
     }
 
     /// Whether to call [`Journal::maintain`] now. Ends the current lap if its time has come.
-    pub(crate) fn plan_maintenance(&self) -> bool {
+    pub(crate) fn plan_maintenance(&self, now: Instant) -> bool {
         let mut laps = self.laps.lock();
-        if laps.ended.is_empty() && laps.backlog().is_retirement_due(&self.speed()) {
+        // Without write-back, a longer lap would mean a longer burst.
+        let is_rested = is_portable() || laps.rests_until.is_none_or(|until| until <= now);
+        if is_rested && laps.ended.is_empty() && laps.backlog().is_retirement_due(&self.speed()) {
             laps.end_current();
         }
         !laps.ended.is_empty() || !laps.has_files
@@ -371,12 +376,14 @@ impl Journal {
             is_due.then(|| ended.pop_front()).flatten()
         };
         let Some(mut lap) = lap else { return Ok(false) };
+        let syncs_began = Instant::now();
         if let Err(error) = self.sync_segments(&lap) {
             // Its commits are still needed, so its file must stay as it is.
             self.laps.lock().ended.push_front(lap);
             return Err(error);
         }
         let began = Instant::now();
+        self.laps.lock().rests_until = Some(began + rest_after(began - syncs_began));
         match lap.file.clear() {
             Ok(()) => {
                 // A load of large commits has no other small writes.

@@ -200,7 +200,7 @@ impl JournalCommitter {
                 return;
             }
             drop(work);
-            if journal.plan_maintenance()
+            if journal.plan_maintenance(Instant::now())
                 && let Err(error) = journal.maintain()
             {
                 self.dir.fail(&error);

@@ -22,6 +22,13 @@ const BREAK_EVEN_BYTES_MIN: f64 = 32.0 * 1024.0;
 /// would let the journal's files grow, which is slower than overwriting them.
 const STEP_FACTOR: f64 = 4.0;
 
+/// After a retirement, the disk is left to commits for this many times as long, unless a lap fills
+/// its file. Write-back continues meanwhile, so a longer lap takes no longer to retire.
+const REST_FACTOR: u32 = 7;
+
+/// A retirement may have taken long because the disk hung.
+const REST_MAX: Duration = Duration::from_secs(5);
+
 /// The longest that a lap's segments are synced one at a time: a checkpoint may be waiting.
 const GENTLE_TIME_MAX: Duration = Duration::from_secs(if cfg!(test) { 3600 } else { 5 });
 
@@ -91,6 +98,11 @@ impl FlushHistory {
         self.syncs_itself = self.usual_bytes as f64 > threshold;
         self.syncs_itself
     }
+}
+
+/// How long after a retirement that `took` this long no other one is due.
+pub(super) fn rest_after(took: Duration) -> Duration {
+    took.saturating_mul(REST_FACTOR).min(REST_MAX)
 }
 
 /// What the current lap holds.
@@ -176,6 +188,12 @@ mod tests {
         assert!(is_due(lap));
         assert!(!is_due(Backlog { bytes: MB, ..lap }));
         assert!(!is_due(Backlog { segments: 1000, ..lap }));
+    }
+
+    #[test]
+    fn retirements_take_a_small_share_of_the_time_and_a_stall_does_not_suspend_them() {
+        assert_eq!(rest_after(Duration::from_millis(100)), Duration::from_millis(700));
+        assert_eq!(rest_after(Duration::MAX), REST_MAX);
     }
 
     #[test]

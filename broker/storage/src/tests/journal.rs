@@ -490,7 +490,7 @@ fn a_full_lap_is_retired_at_once() {
     let journal = broker.manager.dirs()[0].journal();
     // One file and a little of the other.
     (0..36).for_each(|round| broker.write(round % 3, NOW_MS));
-    assert!(journal.needs_attention() && journal.plan_maintenance());
+    assert!(journal.needs_attention() && journal.plan_maintenance(std::time::Instant::now()));
     broker.maintain();
     assert_eq!(faults.count(FileOperation::SyncData, ".log"), 3);
     assert!(!journal.needs_attention());
