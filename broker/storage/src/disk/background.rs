@@ -112,7 +112,7 @@ impl BackgroundWork {
             credit.earn(counted_bytes - before, elapsed);
             self.write_back(&mut credit);
             let mut removals = self.removals.lock();
-            removals.step(&activity.calls);
+            removals.step(&activity.calls, counted_bytes);
             self.work.lock().has_removals = !removals.is_empty();
         }
     }

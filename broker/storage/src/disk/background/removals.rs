@@ -14,11 +14,15 @@ use ottla_common::platform::platform;
 use ottla_common::process::open_files::files_allowed;
 
 use crate::disk::activity::CallsInProgress;
-use crate::disk::client_delay::PAUSE_FACTOR;
+use crate::disk::client_delay::GAIN_MIN;
 
 /// A multiple of the page cache's largest folio: cutting through one would zero bytes that a socket
 /// may still be sending.
-const STEP_BYTES: u64 = if cfg!(test) { 2 } else { 8 } * 1024 * 1024;
+const STEP_BYTES: u64 = 2 * 1024 * 1024;
+
+/// After a step, the disk is left to others for this many times as long: it may continue to work on
+/// a discard that it has answered.
+const PAUSE_FACTOR: u32 = 7;
 
 /// Each takes a descriptor. Further files are freed at once.
 const FILES_MAX: usize = 256;
@@ -62,10 +66,25 @@ impl RemovedFile {
     }
 }
 
+/// Ends early if the disk is being filled so fast that freeing would fall behind.
+#[derive(Clone, Copy, Debug)]
+struct Pause {
+    until: Instant,
+    /// To the disk's files, when the pause began.
+    appended_bytes: u64,
+}
+
+impl Pause {
+    fn is_over(&self, now: Instant, appended_bytes: u64) -> bool {
+        now >= self.until
+            || appended_bytes - self.appended_bytes >= STEP_BYTES / u64::from(GAIN_MIN)
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Removals {
     files: VecDeque<RemovedFile>,
-    paused_until: Option<Instant>,
+    pause: Option<Pause>,
 }
 
 impl Removals {
@@ -89,9 +108,9 @@ impl Removals {
     }
 
     /// Counts among `calls`: housekeeping must not wait for a step that hangs.
-    pub(super) fn step(&mut self, calls: &CallsInProgress) {
+    pub(super) fn step(&mut self, calls: &CallsInProgress, appended_bytes: u64) {
         let began = Instant::now();
-        if self.paused_until.is_some_and(|until| began < until) {
+        if self.pause.is_some_and(|pause| !pause.is_over(began, appended_bytes)) {
             return;
         }
         let Some(file) = self.files.pop_front() else { return };
@@ -101,7 +120,8 @@ impl Removals {
         } else {
             drop(file);
         }
-        self.paused_until = Some(Instant::now() + began.elapsed() * PAUSE_FACTOR);
+        let until = Instant::now() + began.elapsed() * PAUSE_FACTOR;
+        self.pause = Some(Pause { until, appended_bytes });
     }
 }
 
@@ -147,9 +167,18 @@ mod tests {
         std::fs::remove_file(&path).unwrap();
         let mut removals = Removals::default();
         removals.push(RemovedFile { waits_until: Instant::now(), ..held });
-        removals.step(&CallsInProgress::default());
+        removals.step(&CallsInProgress::default(), 0);
         assert!(removals.is_empty());
         assert_eq!(reader.metadata().unwrap().len(), LENGTH);
+    }
+
+    #[test]
+    fn a_pause_ends_in_time_to_free_more_than_is_appended() {
+        let now = Instant::now();
+        let pause = Pause { until: now + Duration::from_secs(1), appended_bytes: 7 };
+        assert!(!pause.is_over(now, 6 + STEP_BYTES / 2));
+        assert!(pause.is_over(now, 7 + STEP_BYTES / 2));
+        assert!(pause.is_over(pause.until, 7));
     }
 
     #[test]
