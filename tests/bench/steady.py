@@ -21,18 +21,23 @@ from chart import timeline_chart
 from figures import spread
 from steady_jobs import JOBS
 from steady_load import (
-    FIGURES, add_arguments, measure_disk, measure_kafka, measure_ottla, refuse_memory, undisturbed, warm_kafka)
+    FIGURES, Result, add_arguments, measure_disk, measure_kafka, measure_ottla, refuse_memory, undisturbed, warm_kafka)
+from steady_target import Target
+
+# The rounds of each job, rate, number of partitions and server.
+Results = dict[tuple[str, int, int, str], list[Result]]
 
 
-def run_one(arguments, kafka, server, job_name, megabytes, partitions):
+def run_one(arguments: argparse.Namespace, kafka: Target | None, server: str, job_name: str, megabytes: int, partitions: int) -> Result:
     if server == "disk":
         return measure_disk(megabytes * arguments.brokers, arguments.seconds)
     if server == "kafka":
+        assert kafka
         return measure_kafka(kafka, megabytes, partitions, arguments.seconds)
     return measure_ottla(arguments, JOBS[job_name](), megabytes, partitions)
 
 
-def print_table(results):
+def print_table(results: Results) -> None:
     print("\n| job | MB/s | partitions | server | p50 ms | p99 ms | p99.9 ms | max ms | % stolen | repeats | MB in each third of the time |")
     print("|---" * 11 + "|")
     for case, rounds in results.items():
@@ -47,7 +52,7 @@ def print_table(results):
             print(f"{', '.join(map(str, case))}: only {sent:.0%} of the load was sent in a round; the latency is too low")
 
 
-def draw(results, path):
+def draw(results: Results, path: str) -> None:
     """The round with the median p99 of each server, at the highest rate and the middle number of partitions."""
     job, megabytes = max(case[:2] for case in results)
     partitions = statistics.median_low({case[2] for case in results})
@@ -58,7 +63,7 @@ def draw(results, path):
         file.write(timeline_chart(f"The slowest acknowledgement of each second, at {megabytes} MB/s on {partitions} partitions", lines))
 
 
-def parsed():
+def parsed() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     add_arguments(parser)
     parser.add_argument("--mb", type=int, nargs="+", default=[50], help="MB/s; default: %(default)s")
@@ -83,8 +88,9 @@ def parsed():
     return arguments
 
 
-def main():
-    arguments, results, kafka = parsed(), {}, None
+def main() -> None:
+    results: Results = {}
+    arguments, kafka = parsed(), None
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
     with contextlib.ExitStack() as cleanup:
         if "kafka" in arguments.servers:
@@ -92,7 +98,7 @@ def main():
         for number in range(arguments.rounds):
             for job, megabytes in itertools.product(arguments.jobs, arguments.mb):
                 # The disk's loop knows no partitions and no jobs.
-                disk = {}
+                disk: dict[str, Result] = {}
                 for partitions, server in itertools.product(arguments.partitions, arguments.servers[::-1 if number % 2 else 1]):
                     attempt = partial(run_one, arguments, kafka, server, job, megabytes, partitions)
                     result = disk.get(server) or undisturbed(attempt, arguments.attempts)

@@ -10,10 +10,10 @@ import threading
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any
 
 from confluent_kafka import Producer
 from servers.process import Failed
+from steady_target import Target
 
 # The records that a job works on, in millions of 1 kB.
 BACKLOG_GB = 2
@@ -23,40 +23,45 @@ LEAD_S = 3
 FREE_SOON = "log.segment.delete.delay.ms=1000"
 
 
-def segments(target, topic):
+def segments(target: Target, topic: str) -> list[str]:
     return glob.glob(f"{target.servers.base}/**/{topic}-*/*.log", recursive=True)
 
 
-def stored_gb(target, topic):
+def stored_gb(target: Target, topic: str) -> float:
     return sum(map(os.path.getsize, segments(target, topic))) / 1e9
 
 
-def expect(holds, what):
+def expect(holds: object, what: str) -> None:
     if not holds:
         raise Failed(f"the load ended before {what}: give it more --seconds")
 
 
 class Job:
     """No job. Others start something in `begin`, and make sure of its end in `check`."""
-    broker_configs, topic_configs = (), ()
+    broker_configs: tuple[str, ...] = ()
+    topic_configs: tuple[str, ...] = ()
 
     @staticmethod
-    def seconds_min(megabytes, partitions):
+    def seconds_min(megabytes: int, partitions: int) -> int:
         return LEAD_S + 1
 
-    def prepare(self, target):
+    def prepare(self, target: Target) -> None:
         pass
 
-    def begin(self, target, topic):
+    def begin(self, target: Target, topic: str) -> None:
         pass
 
-    def check(self, target, topic):
+    def check(self, target: Target, topic: str) -> None:
         pass
 
     @contextlib.contextmanager
-    def running(self, target, topic):
+    def running(self, target: Target, topic: str) -> Iterator[None]:
+        def begin_later() -> None:
+            time.sleep(LEAD_S)
+            self.begin(target, topic)
+
         with ThreadPoolExecutor(1) as pool:
-            begun = pool.submit(lambda: (time.sleep(LEAD_S), self.begin(target, topic)))
+            begun = pool.submit(begin_later)
             yield
             expect(begun.done(), "the job was done")
             begun.result()
@@ -67,10 +72,10 @@ class Rolls(Job):
     topic_configs = ("segment.bytes=4194304",)
 
     @staticmethod
-    def seconds_min(megabytes, partitions):
+    def seconds_min(megabytes: int, partitions: int) -> int:
         return math.ceil(4.4 * partitions / megabytes) + LEAD_S
 
-    def check(self, target, topic):
+    def check(self, target: Target, topic: str) -> None:
         files = segments(target, topic)
         expect(len(files) >= 2 * len(set(map(os.path.dirname, files))), "every log rolled")
 
@@ -78,22 +83,22 @@ class Rolls(Job):
 class Checkpoints(Job):
     broker_configs = ("log.flush.offset.checkpoint.interval.ms=5000",)
 
-    def check(self, target, topic):
+    def check(self, target: Target, topic: str) -> None:
         files = glob.glob(f"{target.servers.base}/**/segment-inventory", recursive=True)
         expect(files and all(time.time() - os.path.getmtime(file) < 15 for file in files), "a checkpoint was written")
 
 
 class Retention(Job):
     """Each partition keeps one to two segments of 32 MiB, and a consumer reads all records as they arrive."""
-    broker_configs = ("log.retention.check.interval.ms=10000", FREE_SOON)
+    broker_configs: tuple[str, ...] = ("log.retention.check.interval.ms=10000", FREE_SOON)
     topic_configs = ("segment.bytes=33554432", "retention.bytes=1")
 
     @staticmethod
-    def seconds_min(megabytes, partitions):
+    def seconds_min(megabytes: int, partitions: int) -> int:
         return math.ceil(35 * partitions / megabytes) + 15
 
     @contextlib.contextmanager
-    def running(self, target, topic):
+    def running(self, target: Target, topic: str) -> Iterator[None]:
         consumer = subprocess.Popen([*target.command, "bench", "consume", topic, "--follow", "-d", "24h"], stdout=subprocess.DEVNULL)
         try:
             yield
@@ -109,7 +114,7 @@ class Everything(Retention):
     """Retention with its consumer, and a compacted topic that gets 2 MB/s for 10,000 keys."""
     broker_configs = (*Retention.broker_configs, "log.cleaner.backoff.ms=5000")
 
-    def prepare(self, target: Any) -> None:
+    def prepare(self, target: Target) -> None:
         target.create("keyed", 1, ["cleanup.policy=compact", "segment.bytes=67108864"])
 
     def produce(self, address: str, ended: threading.Event) -> int:
@@ -125,7 +130,7 @@ class Everything(Retention):
         return sum(sizes)
 
     @contextlib.contextmanager
-    def running(self, target: Any, topic: str) -> Iterator[None]:
+    def running(self, target: Target, topic: str) -> Iterator[None]:
         ended = threading.Event()
         with ThreadPoolExecutor(1) as pool, super().running(target, topic):
             produced = pool.submit(self.produce, target.address, ended)
@@ -139,7 +144,7 @@ class Everything(Retention):
 class WithBacklog(Job):
     partitions = 2
 
-    def prepare(self, target):
+    def prepare(self, target: Target) -> None:
         target.create("backlog", self.partitions, replicas=1)
         target.run("bench", "produce", "backlog", "-n", BACKLOG_GB * 10**6, "--batch-size", "512KiB")
 
@@ -147,10 +152,10 @@ class WithBacklog(Job):
 class Deletion(WithBacklog):
     broker_configs = (FREE_SOON,)
 
-    def begin(self, target, topic):
+    def begin(self, target: Target, topic: str) -> None:
         target.run("topics", "delete", "backlog", "--purge")
 
-    def check(self, target, topic):
+    def check(self, target: Target, topic: str) -> None:
         held = []
         for process in target.servers.processes:
             for link in glob.glob(f"/proc/{process.process.pid}/fd/*"):
@@ -160,14 +165,14 @@ class Deletion(WithBacklog):
 
 
 class ColdReader(WithBacklog):
-    def prepare(self, target):
+    def prepare(self, target: Target) -> None:
         super().prepare(target)
         os.sync()
         for path in segments(target, "backlog"):
             with open(path) as file:
                 os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
-    def begin(self, target, topic):
+    def begin(self, target: Target, topic: str) -> None:
         target.run("bench", "consume", "backlog", "--no-check")
 
 
@@ -179,7 +184,7 @@ class CatchUp(ColdReader):
     def seconds_min(megabytes: int, partitions: int) -> int:
         return 60
 
-    def begin(self, target, topic):
+    def begin(self, target: Target, topic: str) -> None:
         target.run("topics", "alter", "backlog", "--replication-factor", 2)
 
 
@@ -187,7 +192,7 @@ class Compaction(Job):
     """A gigabyte in which every key occurs twice."""
     broker_configs = ("log.cleaner.backoff.ms=500", FREE_SOON)
 
-    def prepare(self, target):
+    def prepare(self, target: Target) -> None:
         target.create("keyed", 1, ["cleanup.policy=compact", "min.compaction.lag.ms=3600000", "segment.bytes=104857600"], replicas=1)
         producer, value = Producer({"bootstrap.servers": target.address}), random.Random(1).randbytes(10_000)
         for number in range(100_000):
@@ -196,10 +201,10 @@ class Compaction(Job):
                 producer.flush()
         producer.flush()
 
-    def begin(self, target, topic):
+    def begin(self, target: Target, topic: str) -> None:
         target.run("configs", "set", "topic", "keyed", "min.compaction.lag.ms=0")
 
-    def check(self, target, topic):
+    def check(self, target: Target, topic: str) -> None:
         expect(0.4 < stored_gb(target, "keyed") < 0.65, "the topic was compacted")
 
 

@@ -6,15 +6,13 @@ with up to five requests in flight. A request's latency counts from the time at 
 
 import argparse
 import contextlib
-import json
 import mmap
 import os
 import subprocess
-import sys
 import tempfile
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
 from servers.local import Servers
@@ -22,6 +20,7 @@ from servers.ports import free_ports
 from servers.process import until
 from single_broker import SingleBroker
 from steady_jobs import Job
+from steady_target import Target
 
 KAFKA = os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "compat", "java", "kafka")
 KAFKA_WARM_UP_S = 40
@@ -32,36 +31,8 @@ STOLEN_MAX = 0.02
 Result = dict[str, Any]
 
 
-class Target:
-    """Runs the command line against a cluster."""
-
-    def __init__(self, ottla, servers, address, brokers=1):
-        self.command, self.servers, self.address, self.brokers = [ottla, "-b", address], servers, address, brokers
-
-    def attempt(self, *words):
-        return subprocess.run([*self.command, *map(str, words)], capture_output=True, text=True)
-
-    def run(self, *words):
-        done = self.attempt(*words)
-        if done.returncode != 0:
-            sys.exit(f"ottla {' '.join(map(str, words))}: {done.stderr}")
-        return done.stdout
-
-    def create(self, topic, partitions, configs=(), replicas=None):
-        flags = [word for config in configs for word in ("--config", config)]
-        self.run("topics", "create", topic, "-p", partitions, "-r", replicas or self.brokers, *flags)
-        # Kafka answers before its logs exist.
-        probe = ("bench", "produce", topic, "-n", partitions * 4, "--batch-size", "1KiB")
-        if "cleanup.policy=compact" not in configs:
-            until(lambda: self.attempt(*probe).returncode == 0, f"{topic} accepts records", pause_s=0.5)
-
-    def load(self, topic, megabytes, seconds):
-        return json.loads(self.run(
-            "--json", "bench", "produce", topic, "--rate", megabytes * 1000, "--connections", 4, "-d", f"{seconds}s", "--timeline"))
-
-
 @contextlib.contextmanager
-def started_ottla(arguments, configs):
+def started_ottla(arguments: argparse.Namespace, configs: Sequence[str]) -> Iterator[Target]:
     with tempfile.TemporaryDirectory(prefix="steady-") as base, Servers(arguments.ottla, base) as servers:
         if arguments.brokers == 1:
             address = servers.add_dev(configs).address
@@ -78,11 +49,12 @@ def started_ottla(arguments, configs):
 
 
 @contextlib.contextmanager
-def memory_samples(servers):
+def memory_samples(servers: Any) -> Iterator[list[float]]:
     """The resident memory of all servers in each second, in MB."""
-    samples, ended = [], threading.Event()
+    samples: list[float] = []
+    ended = threading.Event()
 
-    def sample():
+    def sample() -> None:
         while not ended.wait(1):
             samples.append(servers.memory_mb())
 
@@ -95,7 +67,7 @@ def memory_samples(servers):
         thread.join()
 
 
-def measure(target, topic, megabytes, partitions, seconds, job):
+def measure(target: Target, topic: str, megabytes: int, partitions: int, seconds: int, job: Job) -> Result:
     target.create(topic, partitions, job.topic_configs)
     job.prepare(target)
     target.load(topic, megabytes, 3)
@@ -109,19 +81,20 @@ def measure(target, topic, megabytes, partitions, seconds, job):
     return {**result["acknowledged_after"], "sent": sent, "stolen": stolen, "timeline_ms": result["timeline_ms"], "memory_mb": memory_mb}
 
 
-def measure_disk(megabytes, seconds):
+def measure_disk(megabytes: int, seconds: int) -> Result:
     """Each millisecond's bytes wait from when they were due until a sync has ended."""
-    data, waits = memoryview(mmap.mmap(-1, 100 * megabytes * 1000 + 4096)), []
+    waits: list[float] = []
+    data = memoryview(mmap.mmap(-1, 100 * megabytes * 1000 + 4096))
     data[:] = os.urandom(len(data))
     with tempfile.TemporaryDirectory(prefix="steady-") as folder:
         file = os.open(f"{folder}/disk", os.O_CREAT | os.O_WRONLY | os.O_DIRECT)
         os.sync()
         began, ticks = time.monotonic(), processor_ticks()
 
-        def now_ms():
+        def now_ms() -> float:
             return (time.monotonic() - began) * 1000
 
-        def whole_blocks(milliseconds):
+        def whole_blocks(milliseconds: int) -> int:
             return -(-milliseconds * megabytes * 1000 // 4096) * 4096
 
         while len(waits) < seconds * 1000:
