@@ -97,8 +97,8 @@ impl CatchUpPace {
             let held_up = took.saturating_sub(self.round_trip_min.unwrap_or_default());
             pause = pause.max(held_up.saturating_mul(PAUSE_FACTOR));
         }
-        // Partitions that cannot wait make steps during a pause.
-        self.paused_until = self.paused_until.max(Some(now + pause.min(PAUSE_MAX)));
+        // Partitions that cannot wait make steps during a pause. They must not prolong it for ever.
+        self.paused_until.get_or_insert(now + pause.min(PAUSE_MAX));
     }
 
     /// The partition has left the session.
@@ -123,8 +123,11 @@ impl CatchUpPace {
         can_wait
     }
 
-    pub(crate) fn resume_if_due(&mut self, now: Instant) {
-        self.paused_until.take_if(|until| *until <= now);
+    /// If a pause has ended, returns the partition that has waited longest. It goes first, since
+    /// partitions that cannot wait may fill every response.
+    pub(crate) fn resume_if_due(&mut self, now: Instant) -> Option<Key> {
+        self.paused_until.take_if(|until| *until <= now)?;
+        self.next()
     }
 
     pub(crate) fn next(&mut self) -> Option<Key> {
@@ -177,14 +180,13 @@ mod tests {
             self.pace.note_position(OLD, fetch_offset, self.now + MS);
             (self.fetch_offset, self.now) = (next_offset, self.now + 10 * MS);
             self.pace.note_position(OLD, next_offset, self.now);
-            self.pace.resume_if_due(self.now);
+            assert_eq!(self.pace.resume_if_due(self.now), None);
             if !self.pace.defer(OLD) || self.pace.next().is_some() {
                 return Duration::ZERO;
             }
             let paused_at = std::mem::replace(&mut self.now, self.pace.resumes_at().unwrap());
             assert!(!self.pace.defer(NEW));
-            self.pace.resume_if_due(self.now);
-            assert_eq!(self.pace.next(), Some(OLD));
+            assert_eq!(self.pace.resume_if_due(self.now), Some(OLD));
             self.now - paused_at
         }
     }
@@ -201,12 +203,14 @@ mod tests {
     }
 
     #[test]
-    fn a_step_during_a_pause_does_not_shorten_it() {
-        let mut leader = Leader::new();
-        let until = leader.now + 100 * MS;
-        leader.pace.paused_until = Some(until);
-        leader.step(MS);
-        assert_eq!(leader.now, until);
+    fn a_step_during_a_pause_neither_shortens_nor_prolongs_it() {
+        for disk_pause in [MS, 200 * MS] {
+            let mut leader = Leader::new();
+            let until = leader.now + 100 * MS;
+            leader.pace.paused_until = Some(until);
+            leader.step(disk_pause);
+            assert_eq!(leader.now, until);
+        }
     }
 
     #[test]

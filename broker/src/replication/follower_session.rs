@@ -96,7 +96,9 @@ impl State {
     }
 
     fn pop_due(&mut self) -> Option<Key> {
-        self.catch_up.resume_if_due(Instant::now());
+        if let Some(key) = self.catch_up.resume_if_due(Instant::now()) {
+            return Some(key);
+        }
         while let Some(key) = self.due.pop_front() {
             let is_crossed =
                 |entry: &Entry| entry.last_sent == Some((self.epoch - 1, entry.position));
@@ -369,20 +371,21 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_backlog_comes_after_new_records_and_after_its_pause() {
+    async fn after_a_pause_one_backlog_comes_first_and_the_others_after_new_records() {
         let session = FollowerSession::new(BrokerId(2), 7);
-        session.begin(0, vec![listed(0, 0)], &[]).unwrap();
-        assert_eq!(due(&session), [(0, 0)]);
+        session.begin(0, vec![listed(0, 0), listed(2, 0)], &[]).unwrap();
+        assert_eq!(due(&session), [(0, 0), (2, 0)]);
         let read_began = Instant::now();
         let sent = SentRecords { fetch_offset: 0, next_offset: 5, high_watermark: 90, read_began };
         session.note_sent(key(0), sent, Duration::from_millis(10));
-        session.begin(1, vec![listed(0, 5), listed(1, 6)], &[]).unwrap();
+        session.note_sent(key(2), sent, Duration::ZERO);
+        session.begin(1, vec![listed(0, 5), listed(2, 5), listed(1, 6)], &[]).unwrap();
         assert_eq!(due(&session), [(1, 6)]);
         tokio::time::sleep_until(session.resumes_at().unwrap()).await;
         [0, 1].into_iter().for_each(|partition| session.mark(key(partition)));
-        assert_eq!(session.next_due().unwrap().0, key(1));
+        assert_eq!(session.next_due().unwrap().0, key(0));
         assert_eq!(session.resumes_at(), None, "a fetch that ends here must not wake at once");
-        assert_eq!(due(&session), [(0, 5)]);
+        assert_eq!(due(&session), [(1, 6), (2, 5)]);
     }
 
     #[test]

@@ -65,6 +65,7 @@ impl Partition {
         if request.reader != Reader::Follower && matches!(request.purpose, ReadPurpose::Fetch(_)) {
             let pause = self.pause_after_read(&read, took);
             if !pause.is_zero() {
+                // With the slot, or the next reader would take the disk in its place.
                 tokio::time::sleep(pause).await;
             }
         }
