@@ -3,7 +3,7 @@
 
 Each case names the durability of `acks=all`: by default Ottla waits for the disk and Kafka does not. For "both
 sync" Kafka's topic has `flush.messages=1`, and for "neither syncs" Ottla has `acks.all.durability=page-cache`.
-In all cases, deleted topics are removed at once, and groups start without the initial rebalance delay.
+In all cases, a topic is deleted and its blocks are freed before the next measurement, and groups start without the initial rebalance delay.
 
 Kafka and an Ottla of each durability run from the beginning to the end. The load is one Java process (`PerfTools.java`).
 Each measurement gets a new topic of 6 partitions, which is first filled (for a producer, with a twentieth of the
@@ -126,7 +126,7 @@ class Load:
         if case.rate < 0:
             figures["CPU s/GB"] = (server.cpu_seconds() - before) / (case.records * case.record_size / 1e9)
             figures["s"] = time.monotonic() - began
-        server.delete_topic(topic)
+        server.purge_topic(topic)
         return figures
 
     def stop(self):

@@ -1,5 +1,7 @@
 """One broker of Ottla or of Kafka with its default configuration, for the comparisons that keep both running."""
 
+import contextlib
+import glob
 import os
 import subprocess
 import sys
@@ -8,6 +10,7 @@ import time
 
 from servers.local import Servers
 from servers.ports import free_ports
+from servers.process import until
 
 PARTITIONS = 6
 
@@ -44,9 +47,25 @@ class SingleBroker(Servers):
     def delete_topic(self, name):
         subprocess.run([self.arguments.ottla, "topics", "delete", name, "-b", self.bootstrap], check=True, capture_output=True)
 
+    def purge_topic(self, name: str) -> None:
+        """Freeing its blocks must not fall into the next measurement. The broker needs a short `log.segment.delete.delay.ms`."""
+        self.delete_topic(name)
+        until(lambda: not has_files_of(self, name), f"{self.kind} has freed the files of {name}")
+        os.sync()
+
     def stop(self):
         super().stop()
         self.folder.cleanup()
+
+
+def has_files_of(servers: Servers, topic: str) -> bool:
+    """Ottla keeps a removed file open until it has freed its blocks. Only Linux shows that."""
+    paths = glob.glob(f"{servers.base}/**/{topic}-*", recursive=True)
+    for process in servers.processes:
+        for link in glob.glob(f"/proc/{process.process.pid}/fd/*"):
+            with contextlib.suppress(OSError):
+                paths.append(os.readlink(link))
+    return any(f"/{topic}-" in path for path in paths)
 
 
 def fdatasync_ms():

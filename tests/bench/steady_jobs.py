@@ -13,6 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from confluent_kafka import Producer
 from servers.process import Failed
+from single_broker import has_files_of
 from steady_target import Target
 
 # The records that a job works on, in millions of 1 kB.
@@ -156,12 +157,7 @@ class Deletion(WithBacklog):
         target.run("topics", "delete", "backlog", "--purge")
 
     def check(self, target: Target, topic: str) -> None:
-        held = []
-        for process in target.servers.processes:
-            for link in glob.glob(f"/proc/{process.process.pid}/fd/*"):
-                with contextlib.suppress(OSError):
-                    held.append(os.readlink(link))
-        expect(not segments(target, "backlog") and not any("/backlog-" in path for path in held), "the files were freed")
+        expect(not has_files_of(target.servers, "backlog"), "the files were freed")
 
 
 class ColdReader(WithBacklog):

@@ -17,7 +17,6 @@ from typing import Any
 
 from servers.local import Servers
 from servers.ports import free_ports
-from servers.process import until
 from single_broker import SingleBroker
 from steady_jobs import Job
 from steady_target import Target
@@ -76,8 +75,10 @@ def measure(target: Target, topic: str, megabytes: int, partitions: int, seconds
         ticks = processor_ticks()
         result = target.load(topic, megabytes, seconds)
         stolen = stolen_since(ticks)
-    # Requests that were due but not sent by the end have no latency.
-    sent = result["records"] / (megabytes * 1000 * seconds)
+        # Requests that were due but not sent by the end have no latency.
+        sent = result["records"] / (megabytes * 1000 * seconds)
+        if sent < 0.99:
+            print(f"only {sent:.0%} of the load was sent; the host took {stolen:.0%} of the processor time", flush=True)
     return {**result["acknowledged_after"], "sent": sent, "stolen": stolen, "timeline_ms": result["timeline_ms"], "memory_mb": memory_mb}
 
 
@@ -125,10 +126,7 @@ def warm_kafka(arguments: argparse.Namespace) -> Iterator[Target]:
 def measure_kafka(kafka: Target, megabytes: int, partitions: int, seconds: int) -> Result:
     topic = f"steady-{time.time_ns()}"
     result = measure(kafka, topic, megabytes, partitions, seconds, Job())
-    kafka.run("topics", "delete", topic)
-    # Its deletion must not fall into the next measurement.
-    data = os.path.join(kafka.servers.base, "broker-1", "data")
-    until(lambda: not any(name.startswith(topic) for name in os.listdir(data)), "Kafka has removed the topic")
+    kafka.servers.purge_topic(topic)
     return result
 
 
