@@ -107,10 +107,19 @@ impl CatchUpPace {
         self.step.take_if(|step| step.key == key);
     }
 
-    /// The partition's next read does not wait.
-    pub(crate) fn hurry(&mut self, key: Key) {
-        if let Some(behind) = self.behind.get_mut(&key) {
-            behind.can_wait = false;
+    /// The partition's next read does not wait. Returns whether it was waiting: then the caller has
+    /// it back from [`Self::defer`].
+    pub(crate) fn hurry(&mut self, key: Key) -> bool {
+        let behind = self.behind.get_mut(&key);
+        behind.is_some_and(|behind| std::mem::take(&mut behind.can_wait))
+            && (self.waiting.iter().position(|waiting| *waiting == key))
+                .is_some_and(|at| self.waiting.remove(at).is_some())
+    }
+
+    /// Outside of a pause, each fetch has a turn for a waiting partition, as if one had just ended.
+    pub(crate) fn note_fetch(&mut self, now: Instant) {
+        if !self.waiting.is_empty() {
+            self.paused_until.get_or_insert(now);
         }
     }
 
@@ -238,7 +247,8 @@ mod tests {
 
     #[test]
     fn a_partition_waits_no_more_once_it_is_hurried_or_it_has_left() {
-        for end in [CatchUpPace::hurry, CatchUpPace::forget] {
+        let hurry: fn(&mut CatchUpPace, Key) = |pace, key| assert!(!pace.hurry(key));
+        for end in [hurry, CatchUpPace::forget] {
             let mut leader = Leader::new();
             assert_eq!(leader.step(MS), MS);
             end(&mut leader.pace, OLD);

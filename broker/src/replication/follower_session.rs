@@ -50,6 +50,8 @@ pub(super) enum FollowerUpdate {
     MoreToSend,
     /// The high watermark advanced.
     MoreCommitted,
+    /// Too few replicas are in sync to commit, so producers wait for those that catch up.
+    CannotCommit,
 }
 
 /// The fetch session of one follower connection.
@@ -74,6 +76,8 @@ struct State {
     answered_at_ms: Option<u64>,
     /// Partitions that are due, but whose records were on their way when the latest fetch was sent.
     crossed: Vec<Key>,
+    /// The front of `due` did not fit into the last response, and may need the head of the next.
+    has_put_back: bool,
     catch_up: CatchUpPace,
 }
 
@@ -96,7 +100,9 @@ impl State {
     }
 
     fn pop_due(&mut self) -> Option<Key> {
-        if let Some(key) = self.catch_up.resume_if_due(Instant::now()) {
+        if !std::mem::take(&mut self.has_put_back)
+            && let Some(key) = self.catch_up.resume_if_due(Instant::now())
+        {
             return Some(key);
         }
         while let Some(key) = self.due.pop_front() {
@@ -162,6 +168,7 @@ impl FollowerSession {
             state.entries.insert(key, Entry { position, partition, is_due, last_sent });
             state.make_due(key);
         }
+        state.catch_up.note_fetch(now);
         drop(state);
         for (key, entry) in left {
             if let Ok(partition) = entry.partition {
@@ -247,6 +254,7 @@ impl FollowerSession {
             && !std::mem::replace(&mut entry.is_due, true)
         {
             state.due.push_front(key);
+            state.has_put_back = true;
             // A large batch is only sent at the head of a response.
             state.catch_up.hurry(key);
         }
@@ -264,9 +272,14 @@ impl FollowerSession {
         self.state.lock().catch_up.note_sent(key, sent, disk_pause);
     }
 
-    /// See [`CatchUpPace::hurry`].
+    /// The partition's next read does not wait for a pause, or for other backlogs.
     pub(crate) fn hurry(&self, key: Key) {
-        self.state.lock().catch_up.hurry(key);
+        let mut state = self.state.lock();
+        if state.catch_up.hurry(key) {
+            state.due.push_back(key);
+            drop(state);
+            self.changed.notify_one();
+        }
     }
 
     /// When partitions that wait in a pause can be sent.
@@ -386,6 +399,34 @@ mod tests {
         assert_eq!(session.next_due().unwrap().0, key(0));
         assert_eq!(session.resumes_at(), None, "a fetch that ends here must not wake at once");
         assert_eq!(due(&session), [(1, 6), (2, 5)]);
+    }
+
+    /// Partitions 0 and 1 have backlogs that can wait, and 2 and 3 new records. All are due.
+    fn with_backlogs() -> Arc<FollowerSession> {
+        let session = FollowerSession::new(BrokerId(2), 7);
+        session.begin(0, (0..4).map(|partition| listed(partition, 0)).collect(), &[]).unwrap();
+        let read_began = Instant::now();
+        let sent = SentRecords { fetch_offset: 0, next_offset: 5, high_watermark: 90, read_began };
+        (0..2).for_each(|partition| session.note_sent(key(partition), sent, Duration::ZERO));
+        session
+    }
+
+    #[test]
+    fn backlogs_get_their_turns_while_other_records_fill_every_response() {
+        let session = with_backlogs();
+        assert_eq!(session.next_due().unwrap().0, key(2));
+        for backlog in 0..2 {
+            session.begin(backlog + 1, Vec::new(), &[]).unwrap();
+            assert_eq!(session.next_due().unwrap().0, key(backlog));
+        }
+    }
+
+    #[test]
+    fn a_backlog_does_not_take_the_head_of_a_response_from_what_had_no_room() {
+        let session = with_backlogs();
+        session.put_back(session.next_due().unwrap().0);
+        session.begin(1, vec![listed(0, 5)], &[]).unwrap();
+        assert_eq!(due(&session), [(2, 0), (0, 5), (3, 0), (1, 0)]);
     }
 
     #[test]

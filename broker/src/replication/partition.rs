@@ -281,7 +281,7 @@ impl Partition {
     pub fn configure(&self, settings: PartitionSettings) {
         self.settings.store(Arc::new(settings));
         // Another `min.insync.replicas` or durability may let the high watermark advance.
-        self.advance();
+        self.in_sync_changed();
     }
 
     /// Enables throttling of what this replica sends to followers that are not in sync
@@ -375,7 +375,7 @@ impl Partition {
         // Followers that another writer removed from the ISR must report their positions again to
         // rejoin. A new ISR may also advance the high watermark, or end the wait of a request.
         self.ask_again(&taken_out);
-        self.advance();
+        self.in_sync_changed();
         self.waiters.look_again();
         // With disk durability, records from before can be committed only once they are flushed. An
         // empty log needs no flush before its first record. A new topic may have thousands of them.

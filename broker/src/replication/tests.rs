@@ -25,6 +25,7 @@ use ottla_storage::log_manager::{LogManager, LogManagerConfig};
 use tokio::time::Instant;
 
 use super::assignments::Assignments;
+use super::catch_up::SentRecords;
 use super::divergence::DivergingEpoch;
 use super::fetch_fields::successors;
 use super::follower_session::{FollowerSession, Position};
@@ -539,6 +540,30 @@ fn who_has_still_to_cut_its_log_is_not_told_what_is_committed() {
     };
     assert_eq!((told_at(0, -1), told_at(1, 0)), (1, 1));
     assert_eq!((told_at(1, 5), told_at(3, 0)), (0, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backlog_leaves_its_pause_when_its_partition_can_no_longer_commit() {
+    let folder = ottla_testing::folder();
+    let partition = followed(&folder);
+    partition.apply(&led_here(), Some(0)).unwrap();
+    let (key, session) = ((partition.topic_id(), 0), FollowerSession::new(BrokerId(2), 7));
+    let at = |fetch_offset| {
+        let position =
+            Position { current_leader_epoch: 0, fetch_offset, last_fetched_epoch: 0, max_bytes: 9 };
+        vec![(key, position, Ok(partition.clone()))]
+    };
+    session.begin(0, at(0), &[]).unwrap();
+    let read_began = Instant::now();
+    let sent = SentRecords { fetch_offset: 0, next_offset: 5, high_watermark: 90, read_began };
+    session.note_sent(key, sent, Duration::from_millis(10));
+    session.begin(1, at(5), &[]).unwrap();
+    assert!(session.next_due().is_none());
+    for (min_insync, times_due) in [(1, 0), (2, 1)] {
+        partition.configure(PartitionSettings { min_insync, ..settings(Durability::Disk) });
+        assert_eq!(std::iter::from_fn(|| session.next_due()).count(), times_due);
+    }
+    assert_eq!(session.resumes_at(), None);
 }
 
 #[test]

@@ -223,6 +223,14 @@ impl Partition {
         self.tell_followers(FollowerUpdate::MoreCommitted);
     }
 
+    /// Follows a change of the in-sync replicas, or of how many are needed.
+    pub(super) fn in_sync_changed(&self) {
+        self.advance();
+        if !self.commits() {
+            self.tell_followers(FollowerUpdate::CannotCommit);
+        }
+    }
+
     /// Records a follower's fetch position. Returns whether the follower should join the ISR. An
     /// error means that the position does not count; the follower receives it.
     pub(crate) fn follower_fetched(&self, position: FollowerPosition) -> Result<bool, ErrorCode> {
@@ -305,7 +313,7 @@ impl Partition {
             }
         });
         // A replica that left no longer holds back the high watermark or DeleteRecords.
-        self.advance();
+        self.in_sync_changed();
         self.waiters.look_again();
     }
 

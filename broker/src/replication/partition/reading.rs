@@ -98,13 +98,14 @@ impl Partition {
         self.watching.lock().retain(|(known, at)| !(*at == key && is_same(known)));
     }
 
-    /// Marks this partition in the followers' fetch sessions. Only `MoreToSend` ends the wait of a
-    /// fetch.
+    /// Marks this partition in the followers' fetch sessions. `MoreCommitted` does not end the
+    /// wait of a fetch.
     pub(super) fn tell_followers(&self, news: FollowerUpdate) {
         for (session, key) in self.watching.lock().iter() {
             match (session.upgrade(), news) {
                 (Some(session), FollowerUpdate::MoreToSend) => session.mark(*key),
                 (Some(session), FollowerUpdate::MoreCommitted) => session.mark_committed(*key),
+                (Some(session), FollowerUpdate::CannotCommit) => session.hurry(*key),
                 (None, _) => {}
             }
         }
