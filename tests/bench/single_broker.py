@@ -44,12 +44,9 @@ class SingleBroker(Servers):
         # A producer that comes before Kafka has created the logs can stall.
         time.sleep(0.3)
 
-    def delete_topic(self, name):
-        subprocess.run([self.arguments.ottla, "topics", "delete", name, "-b", self.bootstrap], check=True, capture_output=True)
-
     def purge_topic(self, name: str) -> None:
         """Freeing its blocks must not fall into the next measurement. The broker needs a short `log.segment.delete.delay.ms`."""
-        self.delete_topic(name)
+        subprocess.run([self.arguments.ottla, "topics", "delete", name, "-b", self.bootstrap], check=True, capture_output=True)
         until(lambda: not has_files_of(self, name), f"{self.kind} has freed the files of {name}")
         os.sync()
 

@@ -38,18 +38,16 @@ def run_one(arguments: argparse.Namespace, kafka: Target | None, server: str, jo
 
 
 def print_table(results: Results) -> None:
-    print("\n| job | MB/s | partitions | server | p50 ms | p99 ms | p99.9 ms | max ms | % stolen | repeats | MB in each third of the time |")
-    print("|---" * 11 + "|")
+    print("\n| job | MB/s | partitions | server | p50 ms | p99 ms | p99.9 ms | max ms | % sent | % stolen | repeats | MB in each third of the time |")
+    print("|---" * 12 + "|")
     for case, rounds in results.items():
         cells = [spread([each[figure] for each in rounds]) for figure in FIGURES]
-        cells += [spread([100 * each["stolen"] for each in rounds]), str(sum(each["repeats"] for each in rounds))]
+        cells += [spread([100 * each[share] for each in rounds]) for share in ("sent", "stolen")]
+        cells.append(str(sum(each["repeats"] for each in rounds)))
         samples = rounds[-1].get("memory_mb", []) if case[-1] == "ottla" else []
         third = len(samples) // 3
         memory = ", ".join(f"{max(samples[part * third:][:third]):.0f}" for part in range(3)) if third else ""
         print("| " + " | ".join([*map(str, case), *cells, memory]) + " |")
-    for case, rounds in results.items():
-        if (sent := min(each.get("sent", 1) for each in rounds)) < 0.99:
-            print(f"{', '.join(map(str, case))}: only {sent:.0%} of the load was sent in a round; the latency is too low")
 
 
 def draw(results: Results, path: str) -> None:

@@ -1,7 +1,7 @@
 """The steady load, and the servers that steady.py and highest_rate.py put it on.
 
-The load is `ottla bench produce`: records of 1 kB in batches of at most 16 KiB, on four connections to each broker, each
-with up to five requests in flight. A request's latency counts from the time at which it was due.
+The load is `ottla bench produce`: records of 1 kB, in batches of what is due on a connection in 5 ms, up to 16 KiB. Each
+connection has up to five requests in flight. A request's latency counts from the time at which it was due.
 """
 
 import argparse
@@ -42,7 +42,7 @@ def started_ottla(arguments: argparse.Namespace, configs: Sequence[str]) -> Iter
                 servers.add_broker(node, port, configs)
             address = f"127.0.0.1:{ports[0]}"
         servers.start()
-        target = Target(arguments.ottla, servers, address, arguments.brokers)
+        target = Target(arguments, servers, address)
         target.run("cluster", "health", "--wait", "--brokers", arguments.brokers)
         yield target
 
@@ -78,7 +78,7 @@ def measure(target: Target, topic: str, megabytes: int, partitions: int, seconds
         # Requests that were due but not sent by the end have no latency.
         sent = result["records"] / (megabytes * 1000 * seconds)
         if sent < 0.99:
-            print(f"only {sent:.0%} of the load was sent; the host took {stolen:.0%} of the processor time", flush=True)
+            print(f"only {sent:.0%} of the load was sent, so the latency is too low; the host took {stolen:.0%} of the time", flush=True)
     return {**result["acknowledged_after"], "sent": sent, "stolen": stolen, "timeline_ms": result["timeline_ms"], "memory_mb": memory_mb}
 
 
@@ -110,7 +110,7 @@ def measure_disk(megabytes: int, seconds: int) -> Result:
     ranked = sorted(waits)
     figures = [ranked[int(share * (len(ranked) - 1))] for share in (0.5, 0.99, 0.999, 1)]
     timeline_ms = [max(waits[at:at + 1000]) for at in range(0, seconds * 1000, 1000)]
-    return {**dict(zip(FIGURES, figures)), "stolen": stolen, "timeline_ms": timeline_ms}
+    return {**dict(zip(FIGURES, figures)), "sent": 1, "stolen": stolen, "timeline_ms": timeline_ms}
 
 
 @contextlib.contextmanager
@@ -118,7 +118,7 @@ def warm_kafka(arguments: argparse.Namespace) -> Iterator[Target]:
     subprocess.run([arguments.kafka, "fetch"], check=True, stdout=subprocess.DEVNULL)
     with SingleBroker("kafka", arguments, ["log.segment.delete.delay.ms=100", "log.initial.task.delay.ms=0"]) as broker:
         broker.create_topic("warm-up")
-        kafka = Target(arguments.ottla, broker, broker.bootstrap)
+        kafka = Target(arguments, broker, broker.bootstrap)
         kafka.load("warm-up", 50, KAFKA_WARM_UP_S)
         yield kafka
 
@@ -161,6 +161,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--ottla", required=True, metavar="PATH", help="the program `ottla`")
     parser.add_argument("--kafka", default=KAFKA, metavar="PATH")
     parser.add_argument("--rounds", type=int, default=3, help="default: %(default)s")
+    parser.add_argument("--connections", type=int, default=4, help="to each broker; more of them make smaller batches; default: %(default)s")
     parser.add_argument("--attempts", type=int, default=3, choices=range(1, 100), metavar="N",
                         help=f"of a measurement in which the host takes over {STOLEN_MAX:.0%}% of the processor time; default: %(default)s")
 

@@ -1,5 +1,6 @@
 """A cluster under the steady load, as its command line sees it."""
 
+import argparse
 import json
 import subprocess
 import sys
@@ -10,8 +11,10 @@ from servers.process import until
 
 
 class Target:
-    def __init__(self, ottla: str, servers: Any, address: str, brokers: int = 1) -> None:
-        self.command, self.servers, self.address, self.brokers = [ottla, "-b", address], servers, address, brokers
+    def __init__(self, arguments: argparse.Namespace, servers: Any, address: str) -> None:
+        self.command, self.servers, self.address = [arguments.ottla, "-b", address], servers, address
+        self.brokers: int = arguments.brokers
+        self.connections: int = arguments.connections
 
     def attempt(self, *words: object) -> subprocess.CompletedProcess[str]:
         return subprocess.run([*self.command, *map(str, words)], capture_output=True, text=True)
@@ -32,4 +35,5 @@ class Target:
 
     def load(self, topic: str, megabytes: int, seconds: int) -> Any:
         return json.loads(self.run(
-            "--json", "bench", "produce", topic, "--rate", megabytes * 1000, "--connections", 4, "-d", f"{seconds}s", "--timeline"))
+            "--json", "bench", "produce", topic, "--rate", megabytes * 1000, "--connections", self.connections,
+            "-d", f"{seconds}s", "--timeline"))
