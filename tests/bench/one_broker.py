@@ -6,8 +6,8 @@ sync" Kafka's topic has `flush.messages=1`, and for "neither syncs" Ottla has `a
 In all cases, a topic is deleted and its blocks are freed before the next measurement, and groups start without the initial rebalance delay.
 
 Kafka and an Ottla of each durability run from the beginning to the end. The load is one Java process (`PerfTools.java`).
-Each measurement gets a new topic of 6 partitions, which is first filled (for a producer, with a twentieth of the
-records) and synced. Two shorter rounds give Java time to compile Kafka and the load. Then each round runs every case on Ottla
+Each measurement gets a new topic of 6 partitions, which is first filled (for a producer's throughput, with a
+twentieth of the records) and synced. Two shorter rounds give Java time to compile Kafka and the load. Then each round runs every case on Ottla
 and on Kafka, in an order that changes from round to round. A broker that has the same settings in two rows is measured
 once. The table has the medians, with their range.
 """
@@ -117,8 +117,10 @@ class Load:
         topic = f"bench-{time.time_ns()}"
         syncs = server.kind == "kafka" and case.settings == BOTH_SYNC
         server.create_topic(topic, ["flush.messages=1"] * syncs)
-        # Warms up the partitions for a producer, or writes the records that the consumer reads.
-        self.produce(server, topic, case._replace(records=case.records // 20) if case.properties else case)
+        # Warms up the partitions for a producer, or writes the records that the consumer reads. Before latency is
+        # measured, it also lets time pass: a disk may stall for seconds after the last topic's blocks were freed.
+        is_short = case.properties and case.rate < 0
+        self.produce(server, topic, case._replace(records=case.records // 20) if is_short else case)
         # Otherwise earlier dirty pages would be written during the measurement.
         os.sync()
         before, began = server.cpu_seconds(), time.monotonic()
