@@ -14,6 +14,7 @@ import argparse
 import collections
 import contextlib
 import os
+import signal
 import subprocess
 import sys
 import time
@@ -49,6 +50,7 @@ def main():
     parser.add_argument("--members", type=int, nargs="+", default=[1, 10, 100], metavar="N", help="default: 1 10 100")
     parser.add_argument("--only", choices=["ottla", "kafka"], help="measure only one of them")
     arguments = parser.parse_args()
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
     figures = collections.defaultdict(lambda: collections.defaultdict(list))
     with contextlib.ExitStack() as running:
         servers = []

@@ -9,6 +9,7 @@ import collections
 import csv
 import json
 import re
+import signal
 import subprocess
 import sys
 import tempfile
@@ -65,6 +66,7 @@ def main():
     parser.add_argument("--ottla", required=True, help="an optimized ottla")
     parser.add_argument("--rounds", type=int, default=3)
     arguments = parser.parse_args()
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
     with SingleBroker("ottla", arguments) as server:
         command = [arguments.ottla, "-b", server.bootstrap]
         for topic, thousands in (("small", 1000), ("large", 10_000)):
