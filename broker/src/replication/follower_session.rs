@@ -76,8 +76,8 @@ struct State {
     answered_at_ms: Option<u64>,
     /// Partitions that are due, but whose records were on their way when the latest fetch was sent.
     crossed: Vec<Key>,
-    /// The front of `due` did not fit into the last response, and may need the head of the next.
-    has_put_back: bool,
+    /// This many at the front of `due` were put back. One of them may need the head of a response.
+    put_back: usize,
     catch_up: CatchUpPace,
 }
 
@@ -100,12 +100,13 @@ impl State {
     }
 
     fn pop_due(&mut self) -> Option<Key> {
-        if !std::mem::take(&mut self.has_put_back)
+        if self.put_back == 0
             && let Some(key) = self.catch_up.resume_if_due(Instant::now())
         {
             return Some(key);
         }
         while let Some(key) = self.due.pop_front() {
+            self.put_back = self.put_back.saturating_sub(1);
             let is_crossed =
                 |entry: &Entry| entry.last_sent == Some((self.epoch - 1, entry.position));
             if self.entries.get(&key).is_some_and(is_crossed) {
@@ -254,7 +255,7 @@ impl FollowerSession {
             && !std::mem::replace(&mut entry.is_due, true)
         {
             state.due.push_front(key);
-            state.has_put_back = true;
+            state.put_back += 1;
             // A large batch is only sent at the head of a response.
             state.catch_up.hurry(key);
         }
@@ -424,9 +425,10 @@ mod tests {
     #[test]
     fn a_backlog_does_not_take_the_head_of_a_response_from_what_had_no_room() {
         let session = with_backlogs();
-        session.put_back(session.next_due().unwrap().0);
+        let [throttled, large] = [(); 2].map(|()| session.next_due().unwrap().0);
+        [large, throttled].into_iter().for_each(|key| session.put_back(key));
         session.begin(1, vec![listed(0, 5)], &[]).unwrap();
-        assert_eq!(due(&session), [(2, 0), (0, 5), (3, 0), (1, 0)]);
+        assert_eq!(due(&session), [(2, 0), (3, 0), (0, 5), (1, 0)]);
     }
 
     #[test]
