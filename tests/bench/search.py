@@ -11,6 +11,7 @@ The last case produces to another topic, alone and while two scans run.
 import argparse
 import json
 import random
+import signal
 import statistics
 import subprocess
 import sys
@@ -133,6 +134,7 @@ def main():
     parser.add_argument("--scan-megabytes", type=int, default=1000)
     parser.add_argument("--lookups", type=int, default=20)
     parser.add_argument("--seconds", type=int, default=5, help="of each producer's run")
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
     bench = Bench(parser.parse_args())
     try:
         bench.fill()
