@@ -5,7 +5,7 @@ An episode is one fault and several operations that overlap it. No acknowledged 
 transactions must be whole, writes must resume while the fault lasts, /health must not say ok while they do not, and
 the servers must stay within their memory.
 
-Without --all, --only or --pauses, a random sample of about three minutes runs. Faults that need root or strace are
+Without --all, --only or --pauses, a random sample of several minutes runs. Faults that need root or strace are
 reported as not run without them.
 """
 

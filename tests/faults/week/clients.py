@@ -16,11 +16,13 @@ from transactions.producer import ABORTED, CLIENT, COMMITTED, Transactions
 from .site import BROKERS
 
 STEADY, DEBITS, CREDITS, FAR, MIRROR = "steady", "debits", "credits", "far", "standby"
+# The default of librdkafka. A client that gives up before a slow disk answers would only repeat its requests.
+PATIENT_TIMEOUT_S = 60
 
 
 def client_config(site, at=None):
     """By default librdkafka waits a minute for a silent broker, which would hide how fast the cluster recovers."""
-    timeout_ms = int(1000 * min(max(site.limit_s / 8, 2), 10))
+    timeout_ms = int(1000 * (PATIENT_TIMEOUT_S if site.has_patient_clients else min(max(site.limit_s / 8, 2), 10)))
     return {**CLIENT, "bootstrap.servers": at or site.bootstrap(), "socket.timeout.ms": timeout_ms,
             "socket.connection.setup.timeout.ms": timeout_ms, "topic.metadata.refresh.interval.ms": 1000,
             "metadata.max.age.ms": 900_000, "retry.backoff.ms": 100, "retry.backoff.max.ms": 300, "reconnect.backoff.ms": 100}
@@ -225,7 +227,8 @@ class Registrar(Application):
         self.ids, self.since, self.turn = {}, None, 0
 
     def call(self, node, *request):
-        registry = Registry(self.site.brokers[node].second_port, min(self.site.limit_s / 4, 15))
+        timeout_s = PATIENT_TIMEOUT_S if self.site.has_patient_clients else min(self.site.limit_s / 4, 15)
+        registry = Registry(self.site.brokers[node].second_port, timeout_s)
         with contextlib.closing(registry.connection):
             return registry.call(*request)
 

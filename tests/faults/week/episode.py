@@ -112,7 +112,8 @@ def main():
         isolation.prepare()
     _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (min(files_max, 1 << 16), files_max))
-    week = Week(Site(options["binaries"], options["base"], options["is_isolated"], options["limit_s"]))
+    week = Week(Site(options["binaries"], options["base"], options["is_isolated"], options["limit_s"],
+                     options["has_patient_clients"]))
     try:
         for line in sys.stdin:
             episode = json.loads(line)

@@ -28,14 +28,17 @@ class Fault:
     inject: object
     text: str
     needs: str
+    # Whether answers may take longer than the usual clients wait. Such a fault runs on a cluster with other clients.
+    needs_patient_clients: bool
 
     def is_possible(self):
         return {None: lambda: True, ROOT: isolation.is_possible, STRACE: can_trace}[self.needs]()
 
 
-def fault(needs=None):
+def fault(needs=None, needs_patient_clients=False):
     def register(function):
-        FAULTS[function.__name__.replace("_", "-")] = Fault(contextlib.contextmanager(function), function.__doc__, needs)
+        name = function.__name__.replace("_", "-")
+        FAULTS[name] = Fault(contextlib.contextmanager(function), function.__doc__, needs, needs_patient_clients)
 
     return register
 

@@ -18,6 +18,8 @@ from servers.ports import free_ports
 
 BROKERS = (1, 2, 3)
 MEMORY_MIB = 256
+# A write with acks=all needs two or three syncs in a row. It may wait behind another one, and for a failover.
+SYNCS_PER_WRITE = 10
 # No timeout that takes part in a failover is changed.
 SETTINGS = [
     "default.replication.factor=3", "min.insync.replicas=2", "auto.create.topics.enable=false",
@@ -82,14 +84,16 @@ class Server(Process):
 
 
 class Site:
-    def __init__(self, binaries, base, is_isolated, limit_s):
-        """`limit_s` is the time within which writes must resume. All other patience is a multiple of it."""
-        self.binaries, self.base, self.is_isolated, self.limit_s = binaries, base, is_isolated, limit_s
-        self.patience_s = 5 * limit_s
+    def __init__(self, binaries, base, is_isolated, resume_within_s, has_patient_clients):
+        self.binaries, self.base, self.is_isolated = binaries, base, is_isolated
+        self.resume_within_s, self.has_patient_clients = resume_within_s, has_patient_clients
+        # The longest sync time of the current fault, if writes may have to wait for it.
+        self.sync_s = 0
         self.numbers, self.member_ids, self.spare_ids = itertools.count(1), itertools.count(4), itertools.count(4)
         self.story = open(os.path.join(base, "story.log"), "a", buffering=1)
         self.claims, self.claimed = threading.Lock(), set()
-        # When a planned restart last took a broker away. Beside a fault, that may have cost the majority.
+        # The waits of writes count from here: slow syncs have ended, or a planned restart took a broker away. Beside a
+        # fault, that may have cost the majority.
         self.disturbed_at = 0
         self.is_abandoned, self.source, self.thread = False, None, threading.local()
         # Lets the operations of an episode begin.
@@ -104,6 +108,11 @@ class Site:
             self.configure_member(member)
         for broker in self.brokers.values():
             self.configure_broker(broker)
+
+    @property
+    def limit_s(self):
+        """The time within which writes must resume. All other patience is a multiple of it."""
+        return self.resume_within_s + SYNCS_PER_WRITE * self.sync_s
 
     def configure_member(self, member):
         listed = (f"{each.node}=127.0.0.1:{each.second_port};{each.address}" for each in list(self.members.values()))
@@ -161,7 +170,7 @@ class Site:
                 raise Failed("the episode has ended")
             return condition()
 
-        return until(holds, what, self.patience_s, pause_s)
+        return until(holds, what, 5 * self.limit_s, pause_s)
 
     @contextlib.contextmanager
     def claim(self, choose):

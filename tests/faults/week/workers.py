@@ -1,5 +1,5 @@
 """Runs episodes on several clusters side by side. Each cluster belongs to a worker process, and lives until an episode
-fails on it."""
+fails on it or needs other clients."""
 
 import contextlib
 import glob
@@ -16,14 +16,16 @@ import time
 
 from servers import isolation
 
+from .faults import FAULTS
+
 FOLDER = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 
 
 class Worker:
-    def __init__(self, arguments):
-        self.base = tempfile.mkdtemp(prefix="week-")
+    def __init__(self, arguments, has_patient_clients):
+        self.base, self.has_patient_clients = tempfile.mkdtemp(prefix="week-"), has_patient_clients
         options = {"binaries": arguments.binaries, "base": self.base, "is_isolated": isolation.is_possible(),
-                   "limit_s": arguments.resume_within}
+                   "limit_s": arguments.resume_within, "has_patient_clients": has_patient_clients}
         path = os.pathsep.join([FOLDER, os.path.join(os.path.dirname(FOLDER), "harness")])
         with open(os.path.join(self.base, "worker.log"), "w") as log:
             # In a process group of its own, so that its servers can be ended whatever becomes of it.
@@ -54,7 +56,11 @@ class Worker:
 
 def run(arguments, episodes):
     """Yields each episode with its outcome, as they end."""
-    waiting, outcomes, workers = list(reversed(episodes)), queue.Queue(), []
+    def needs_patience(episode):
+        return FAULTS[episode["fault"]].needs_patient_clients
+
+    # In this order each job changes its clients only once.
+    waiting, outcomes, workers = list(reversed(sorted(episodes, key=needs_patience))), queue.Queue(), []
 
     def work():
         worker = None
@@ -62,8 +68,11 @@ def run(arguments, episodes):
             while episode := waiting.pop():
                 began = time.monotonic()
                 try:
+                    if worker and worker.has_patient_clients != needs_patience(episode):
+                        worker.end()
+                        worker = None
                     if worker is None:
-                        workers.append(worker := Worker(arguments))
+                        workers.append(worker := Worker(arguments, needs_patience(episode)))
                     outcome = worker.run(episode)
                     if "error" in outcome:
                         outcome["logs"] = os.path.join(arguments.keep, f"{arguments.seed}-{episode['number']}-{episode['fault']}")
