@@ -73,7 +73,6 @@ pub(crate) fn append_error_code(error: &AppendError) -> ErrorCode {
 pub fn producer_error_code(error: &ProducerError) -> ErrorCode {
     match error {
         ProducerError::OutOfOrderSequence { .. } => ErrorCode::OutOfOrderSequenceNumber,
-        ProducerError::DuplicateSequence { .. } => ErrorCode::DuplicateSequenceNumber,
         ProducerError::ReusedSequence { .. } => ErrorCode::UnknownProducerId,
         ProducerError::InvalidProducerEpoch { .. } | ProducerError::OutdatedMarker { .. } => {
             ErrorCode::InvalidProducerEpoch

@@ -121,6 +121,23 @@ async fn an_idempotent_producer_appends_each_batch_once() {
     node.stop().await;
 }
 
+/// franz-go does so after it has purged a topic.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sequence_that_starts_again_is_not_acknowledged() {
+    let node = Node::start(&[]).await.unwrap();
+    let mut client = node.client().await.unwrap();
+    create(&mut client, "t", 1).await;
+    let mut send = async |value: &str, sequence| {
+        let request = produce(-1, vec![("t", 0, sequenced(&[value], 7, sequence))]);
+        ErrorCode::from_code(only_partition(&client.call(9, &request).await.unwrap()).error_code)
+    };
+    for sequence in 0..6 {
+        assert_eq!(send("old", sequence).await, ErrorCode::None);
+    }
+    assert_eq!(send("new", 0).await, ErrorCode::OutOfOrderSequenceNumber);
+    node.stop().await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_producers_batch_does_not_overtake_a_refused_one() {
     let node = Node::start(&[("auto.create.topics.enable", "false")]).await.unwrap();
@@ -141,13 +158,9 @@ async fn a_new_producers_batch_does_not_overtake_a_refused_one() {
     // A client that does not repeat the refused batch is held back only once.
     assert_eq!(send("y", 8, 1).await, ErrorCode::UnknownTopicOrPartition);
     assert_eq!(send("y", 8, 1).await, ErrorCode::None);
-    // The same holds if the log refuses the first batch.
+    // No client repeats a batch that is too large, so the next one does not wait for it.
     assert_eq!(send(&"z".repeat(1_100_000), 9, 0).await, ErrorCode::MessageTooLarge);
-    for sequence in 1..10 {
-        assert_eq!(send("z", 9, sequence).await, ErrorCode::OutOfOrderSequenceNumber);
-    }
-    // A client that gives up refused batches and counts on is not held back forever.
-    assert_eq!(send("z", 9, 10).await, ErrorCode::None);
+    assert_eq!(send("z", 9, 1).await, ErrorCode::None);
 
     let response = admin.call(12, &fetch(&[("t", 0, 0)])).await.unwrap();
     assert_eq!(values(&response.responses[0].partitions[0]), ["a", "b", "c", "y", "z"]);

@@ -197,6 +197,34 @@ async fn older_clients_add_partitions_themselves() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn numbers_of_an_ended_transaction_are_refused_until_the_client_sends_them_again() {
+    let node = Node::start(&[]).await.unwrap();
+    create(&mut node.client().await.unwrap(), "t", 1).await;
+    let mut producer = TransactionalProducer::start(&node).await;
+    assert_eq!(producer.add_partition("t").await, ErrorCode::None);
+    assert_eq!(producer.produce(11, "aborted", 0).await, ErrorCode::None);
+    assert_eq!(producer.end(4, false).await.error_code, 0);
+
+    // librdkafka has several batches in flight, and waits for one that gets another error.
+    assert_eq!(producer.add_partition("t").await, ErrorCode::None);
+    for sequence in 0..3 {
+        assert_eq!(producer.produce(11, "refused", sequence).await, ErrorCode::UnknownProducerId);
+    }
+    assert_eq!(producer.end(4, false).await.error_code, 0);
+
+    // KafkaJS keeps its epoch, and takes the numbers back after each error.
+    for is_committed in [false, true] {
+        assert_eq!(producer.add_partition("t").await, ErrorCode::None);
+        assert_eq!(producer.produce(11, "stored", 0).await, ErrorCode::None);
+        assert_eq!(producer.produce(11, "stored", 0).await, ErrorCode::None, "a retry");
+        assert_eq!(producer.end(4, is_committed).await.error_code, 0);
+    }
+    // Three records and four markers.
+    producer.stable_until(7).await;
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn newer_clients_have_an_epoch_for_each_transaction() {
     let node = Node::start(&[]).await.unwrap();
     create(&mut node.client().await.unwrap(), "t", 1).await;

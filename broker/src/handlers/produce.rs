@@ -12,7 +12,7 @@
 //! - Verifies the first batches of a transaction with its coordinator, before anything is appended
 //!   (`first_writes`).
 //! - Refuses a batch whose records fail their topic's schema validation (`schema_checks`).
-//! - Refuses a new producer's batch that would overtake a refused one (`overtaking`).
+//! - Refuses batches that were pipelined behind a refused one, where the log cannot (`refusals`).
 //! - Passes the batches for a mirrored topic on to its source (`forwarding`).
 //!
 //! A request goes through three steps. `admit` checks what needs no other party. Then each batch
@@ -27,7 +27,7 @@
 
 mod first_writes;
 mod forwarding;
-mod overtaking;
+mod refusals;
 mod schema_checks;
 
 use std::sync::Arc;
@@ -48,7 +48,7 @@ use ottla_protocol::traffic::Traffic;
 use ottla_protocol::wire::Records;
 use tokio::time::Instant;
 
-use self::overtaking::Sequenced;
+use self::refusals::{Admission, Sequenced};
 use super::Served;
 use super::shared::authorization::Operation;
 use super::shared::context::Context;
@@ -221,9 +221,13 @@ fn act(
     let mut uncommitted = Vec::new();
     for Batch { place, partition, records, sequenced, route, verification, .. } in batches {
         let appended = match route {
-            Route::Append => match sequenced.and_then(|it| it.overtakes(&context, &partition)) {
-                Some(error) => Err(error.into()),
-                None => append(&context, &partition, AppendRequest { records, acks, verification }),
+            Route::Append => match sequenced.map(|batch| batch.admission(&context, &partition)) {
+                Some(Admission::HeldBack(error)) => Err(error.into()),
+                admission => {
+                    let may_reuse_sequence = admission == Some(Admission::MayReuseSequence);
+                    let request = AppendRequest { records, acks, verification, may_reuse_sequence };
+                    append(&context, &partition, request)
+                }
             },
             Route::Forward(_) => continue,
             Route::Refuse(refused) => Err(refused),

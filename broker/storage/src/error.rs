@@ -152,9 +152,6 @@ pub enum ProducerError {
          {expected}"
     )]
     OutOfOrderSequence { producer_id: i64, base_sequence: i32, expected: i32 },
-    /// `DUPLICATE_SEQUENCE_NUMBER`: appended so long ago that the offset is no longer known.
-    #[error("sequence number {base_sequence} of producer {producer_id} was appended before")]
-    DuplicateSequence { producer_id: i64, base_sequence: i32 },
     /// `UNKNOWN_PRODUCER_ID`, after which clients abort and take a new epoch. For librdkafka,
     /// `OUT_OF_ORDER_SEQUENCE_NUMBER` would be fatal.
     #[error(

@@ -54,7 +54,8 @@ impl Partition {
         expected_leader_epoch: i32,
         verification: Verification,
     ) -> Result<Appended, AppendRefused> {
-        let request = AppendRequest { records, acks: ACKS_ALL, verification };
+        let request =
+            AppendRequest { records, acks: ACKS_ALL, verification, may_reuse_sequence: false };
         self.append_from(AppendOrigin::Coordinator, Some(expected_leader_epoch), request)
     }
 
@@ -79,8 +80,10 @@ impl Partition {
         if request.acks == ACKS_ALL && leadership.lock().in_sync_count() < settings.min_insync {
             return Err(refused(ErrorCode::NotEnoughReplicas));
         }
-        let (now_ms, verification) = (wall_time_ms(), request.verification);
-        let append = LeaderAppend { leader_epoch, origin, now_ms, verification };
+        let AppendRequest { verification, may_reuse_sequence, .. } = request;
+        let now_ms = wall_time_ms();
+        let append =
+            LeaderAppend { leader_epoch, origin, now_ms, verification, may_reuse_sequence };
         let info = self
             .append_watched(|log| log.append_as_leader(request.records, append))
             .map_err(|error| AppendRefused::from_storage(error, self.log_start_offset()))?;

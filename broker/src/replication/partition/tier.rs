@@ -232,7 +232,13 @@ impl Partition {
             let marker = EndTransactionMarker { commit: !decided.is_aborted, coordinator_epoch };
             let origin = AppendOrigin::Marker { transaction_version: 0 };
             let verification = Verification::NotNeeded;
-            let append = LeaderAppend { leader_epoch, origin, now_ms, verification };
+            let append = LeaderAppend {
+                leader_epoch,
+                origin,
+                now_ms,
+                verification,
+                may_reuse_sequence: false,
+            };
             let Ok(batch) = marker.batch(options, now_ms) else { continue };
             match log.append_as_leader(batch, append) {
                 Ok(_) => {}

@@ -141,7 +141,7 @@ impl Partition {
             ..AppendRefused::new(ErrorCode::UnknownServerError, self.log_start_offset())
         })?;
         let verification = Verification::NotNeeded;
-        let request = AppendRequest { records, acks, verification };
+        let request = AppendRequest { records, acks, verification, may_reuse_sequence: false };
         let origin = AppendOrigin::Marker { transaction_version };
         self.append_from(origin, expected_leader_epoch, request)
     }
@@ -202,7 +202,8 @@ mod tests {
             Some(FirstWrite::Open) | None => None,
         };
         let verification = Verification::Needed(guard);
-        let request = AppendRequest { records, acks: ACKS_ALL, verification };
+        let request =
+            AppendRequest { records, acks: ACKS_ALL, verification, may_reuse_sequence: false };
         partition.append(request).map_err(|refused| refused.code)
     }
 

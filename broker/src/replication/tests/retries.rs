@@ -19,7 +19,12 @@ fn batch(base_sequence: i32) -> Bytes {
 
 fn produce(partition: &Partition, base_sequence: i32) -> Appended {
     let verification = Verification::NotNeeded;
-    let request = AppendRequest { records: batch(base_sequence), acks: ACKS_ALL, verification };
+    let request = AppendRequest {
+        records: batch(base_sequence),
+        acks: ACKS_ALL,
+        verification,
+        may_reuse_sequence: false,
+    };
     partition.append(request).unwrap()
 }
 

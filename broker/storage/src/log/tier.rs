@@ -9,7 +9,7 @@ use ottla_protocol::record_batch::{RecordBatch, batches};
 
 use super::Log;
 use super::folder::LogFolder;
-use super::producers::entry::{Known, ProducerEntry, RestoredProducer};
+use super::producers::entry::RestoredProducer;
 use super::producers::marker::find_marker;
 use super::producers::{ProducerBatch, ProducerState, Producers, snapshot};
 pub use super::writer::RetentionLimits;
@@ -45,10 +45,9 @@ impl ProducerSeed {
             coordinator_epoch: -1,
             last_timestamp: -1,
             current_txn_first_offset: Some(first_offset),
-            last_batch: None,
-            unknown_before: Known::No,
+            batch: None,
         };
-        self.0.insert(producer_id, ProducerEntry::restored(restored));
+        self.0.restore(producer_id, restored);
     }
 }
 

@@ -106,10 +106,8 @@ fn a_retry_is_answered_with_its_first_offset_also_after_a_restart_and_a_roll() {
 
     let log = fixture.open_clean();
     assert!(append(&log, idempotent(0, 4, 2)).unwrap().duplicate);
-    assert!(matches!(
-        append(&log, idempotent(0, 2, 2)),
-        Err(AppendError::Producer(ProducerError::DuplicateSequence { .. }))
-    ));
+    let again = append(&log, idempotent(0, 2, 2)).unwrap();
+    assert_eq!((again.first_offset, again.duplicate), (2, true));
     append(&log, idempotent(1, 0, 1)).unwrap();
     assert!(matches!(
         append(&log, idempotent(0, 6, 1)),

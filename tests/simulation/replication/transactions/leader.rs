@@ -120,7 +120,7 @@ impl PartitionLeader {
         let header = self.header(write.producer, TRANSACTIONAL, write.sequence);
         let is_unchecked = write.bumps_epoch && self.bug == Some(TransactionBug::NoSequences);
         let sequence = write.sequence >= 0 && !is_unchecked;
-        let checks = AppendChecks { sequence, verification, gaps_before_offset: None };
+        let checks = AppendChecks { sequence, verification, ..AppendChecks::default() };
         let batch = ProducerBatch { header: &header, marker: None, transaction_version: 0 };
         match self.producers.check([batch].into_iter(), checks) {
             Ok(Some(_)) => Ok(Written::Before),

@@ -4,7 +4,7 @@
 //! Pure. An entry changes only by the headers of appended batches, in log order, so the leader, its
 //! followers and recovery arrive at the same state.
 
-use ottla_protocol::record_batch::{BatchHeader, increment_sequence};
+use ottla_protocol::record_batch::{BatchHeader, TimestampType, increment_sequence};
 
 use super::marker::{EPOCH_BUMPS_FROM, Marker};
 use crate::error::ProducerError;
@@ -54,9 +54,6 @@ pub struct ProducerEntry {
     pub current_txn_first_offset: Option<i64>,
     /// The last batches of the newest epoch, oldest first.
     batches: Vec<BatchMetadata>,
-    /// The first sequence number known here, the first after a gap, or the first of the latest
-    /// transaction, if that is not 0. An earlier batch is not known to be a duplicate.
-    unknown_before: Option<i32>,
 }
 
 impl Default for ProducerEntry {
@@ -67,16 +64,8 @@ impl Default for ProducerEntry {
             last_timestamp: -1,
             current_txn_first_offset: None,
             batches: Vec::new(),
-            unknown_before: None,
         }
     }
-}
-
-/// Whether a snapshot file has a field at all.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Known<T> {
-    Yes(T),
-    No,
 }
 
 /// The fields of [`ProducerEntry`] that a snapshot file holds.
@@ -86,9 +75,7 @@ pub struct RestoredProducer {
     pub coordinator_epoch: i32,
     pub last_timestamp: i64,
     pub current_txn_first_offset: Option<i64>,
-    pub last_batch: Option<BatchMetadata>,
-    /// Files written by Apache Kafka do not have it.
-    pub unknown_before: Known<Option<i32>>,
+    pub batch: Option<BatchMetadata>,
 }
 
 /// How a batch changed the producer's open transaction.
@@ -109,26 +96,20 @@ pub struct CompletedTransaction {
 }
 
 impl ProducerEntry {
-    pub fn restored(restored: RestoredProducer) -> Self {
-        let RestoredProducer { last_batch, unknown_before, .. } = restored;
-        Self {
-            producer_epoch: restored.producer_epoch,
-            coordinator_epoch: restored.coordinator_epoch,
-            last_timestamp: restored.last_timestamp,
-            current_txn_first_offset: restored.current_txn_first_offset,
-            batches: last_batch.into_iter().collect(),
-            unknown_before: match unknown_before {
-                Known::Yes(unknown_before) => unknown_before,
-                // Nothing proves that earlier batches were appended.
-                Known::No => {
-                    last_batch.map(|batch| batch.first_sequence()).filter(|first| *first > 0)
-                }
-            },
+    /// Applies an entry of a snapshot file, which has one for each remembered batch.
+    pub fn restore(&mut self, restored: RestoredProducer) {
+        self.set_epoch(restored.producer_epoch);
+        self.coordinator_epoch = restored.coordinator_epoch;
+        self.last_timestamp = restored.last_timestamp;
+        self.current_txn_first_offset = restored.current_txn_first_offset;
+        if let Some(batch) = restored.batch {
+            self.remember(batch);
         }
     }
 
-    pub(crate) fn unknown_before(&self) -> Option<i32> {
-        self.unknown_before
+    /// Oldest first.
+    pub(crate) fn batches(&self) -> &[BatchMetadata] {
+        &self.batches
     }
 
     pub(crate) fn last_batch(&self) -> Option<&BatchMetadata> {
@@ -140,7 +121,8 @@ impl ProducerEntry {
         self.current_txn_first_offset.is_some() && self.producer_epoch == producer_epoch
     }
 
-    /// The appended batch that `header` is a retry of.
+    /// The appended batch that `header` is a retry of. Only a remembered batch counts: older
+    /// sequence numbers may belong to new records, as after franz-go has purged a topic.
     ///
     /// Nobody waits for a batch of a transaction that has ended, and its sequence numbers may have
     /// been given to other records: librdkafka does so after it has aborted while a batch waited
@@ -150,8 +132,15 @@ impl ProducerEntry {
             return None;
         }
         let from = if header.is_transactional() { self.current_txn_first_offset? } else { 0 };
+        // KafkaJS gives a retry new timestamps, but has only one batch in flight.
+        let may_be_retry = |batch: &BatchMetadata| {
+            batch.timestamp == header.max_timestamp
+                || header.timestamp_type() == TimestampType::LogAppendTime
+                || self.last_batch() == Some(batch)
+        };
         self.batches.iter().find(|batch| {
             batch.last_offset >= from
+                && may_be_retry(batch)
                 && batch.first_sequence() == header.base_sequence
                 && batch.last_sequence == header.last_sequence()
         })
@@ -216,7 +205,7 @@ impl ProducerEntry {
         if header.producer_epoch != self.producer_epoch {
             return if base_sequence == 0 { Ok(()) } else { out_of_order(0) };
         }
-        let (Some(first), Some(last)) = (self.batches.first(), self.batches.last()) else {
+        let Some(last) = self.batches.last() else {
             // This epoch has only written a marker.
             return if base_sequence == 0 { Ok(()) } else { out_of_order(0) };
         };
@@ -227,12 +216,6 @@ impl ProducerEntry {
         let has_ended = header.is_transactional() && self.current_txn_first_offset.is_none();
         if has_ended && is_before(base_sequence, expected) {
             return Err(ProducerError::ReusedSequence { producer_id, base_sequence });
-        }
-        // A batch older than those remembered is a duplicate only if this log saw the sequence pass
-        // it. Otherwise the client would take a batch for written that never was.
-        let known = self.unknown_before.is_none_or(|start| !is_before(base_sequence, start));
-        if known && is_before(header.last_sequence(), first.first_sequence()) {
-            return Err(ProducerError::DuplicateSequence { producer_id, base_sequence });
         }
         out_of_order(expected)
     }
@@ -284,22 +267,9 @@ impl ProducerEntry {
 
     fn append_data(&mut self, header: &BatchHeader) -> Option<TransactionBoundary> {
         self.set_epoch(header.producer_epoch);
-        let follows_gap = match self.batches.last() {
-            Some(last) => {
-                is_before(increment_sequence(last.last_sequence, 1), header.base_sequence)
-            }
-            None => self.unknown_before.is_none(),
-        };
-        let begins = header.is_transactional() && self.current_txn_first_offset.is_none();
-        if (follows_gap || begins) && header.base_sequence > 0 {
-            self.unknown_before = Some(header.base_sequence);
-        }
-        if self.batches.len() == BATCHES_REMEMBERED {
-            self.batches.remove(0);
-        }
-        self.batches.push(BatchMetadata::of(header));
+        self.remember(BatchMetadata::of(header));
         self.last_timestamp = header.max_timestamp;
-        if begins {
+        if header.is_transactional() && self.current_txn_first_offset.is_none() {
             self.current_txn_first_offset = Some(header.base_offset);
             return Some(TransactionBoundary::Began { first_offset: header.base_offset });
         }
@@ -314,6 +284,10 @@ impl ProducerEntry {
         self.set_epoch(header.producer_epoch);
         self.coordinator_epoch = marker.coordinator_epoch;
         self.last_timestamp = header.max_timestamp;
+        // A snapshot has one field for both. Nobody retries a batch whose transaction has ended.
+        if let Some(last) = self.batches.last_mut() {
+            last.timestamp = header.max_timestamp;
+        }
         let first_offset = self.current_txn_first_offset.take()?;
         Some(TransactionBoundary::Ended(CompletedTransaction {
             producer_id: header.producer_id,
@@ -323,11 +297,17 @@ impl ProducerEntry {
         }))
     }
 
+    fn remember(&mut self, batch: BatchMetadata) {
+        if self.batches.len() == BATCHES_REMEMBERED {
+            self.batches.remove(0);
+        }
+        self.batches.push(batch);
+    }
+
     fn set_epoch(&mut self, producer_epoch: i16) {
         if self.producer_epoch != producer_epoch {
             self.producer_epoch = producer_epoch;
             self.batches.clear();
-            self.unknown_before = None;
         }
     }
 }

@@ -2,21 +2,22 @@
 //! need not read the log from its start.
 //!
 //! Big-endian: version (i16, 1), CRC-32C of the rest (u32), number of entries (i32), then 46 bytes
-//! for each producer: producer ID (i64), producer epoch (i16), last sequence (i32), last offset
-//! (i64), last offset minus first offset of the last batch (i32), timestamp (i64), coordinator
+//! for each entry: producer ID (i64), producer epoch (i16), last sequence (i32), last offset
+//! (i64), last offset minus first offset of the batch (i32), timestamp (i64), coordinator
 //! epoch (i32), first offset of the open transaction (i64). -1 stands for "none".
 //!
-//! This is Apache Kafka's format, with one addition after the entries, where Kafka does not look:
-//! for each producer, the sequence number before which we do not know what was appended (i32, -1 if
-//! we know everything). Without it, a batch that was never appended could pass for an old duplicate
-//! after a restart.
+//! This is Apache Kafka's format. Kafka writes only a producer's last batch. We write an entry for
+//! each remembered batch, oldest first, so that all batches in flight are recognized after a
+//! restart. Kafka keeps the last entry of each producer.
+//!
+//! Files of older versions of Ottla end with four more bytes for each entry, which are ignored.
 
 use std::path::{Path, PathBuf};
 
 use bytes::{Buf, BufMut};
 use ottla_protocol::crc32c;
 
-use super::entry::{BatchMetadata, Known, ProducerEntry, RestoredProducer};
+use super::entry::{BatchMetadata, RestoredProducer};
 use super::state::Producers;
 use crate::disk::files::FileSystem;
 use crate::error::StorageError;
@@ -25,8 +26,7 @@ use crate::segment::segment_file;
 const VERSION: i16 = 1;
 const CRC_COVERS_FROM: usize = 6;
 const ENTRY_BYTES: usize = 46;
-/// Our addition, for each entry.
-const ADDED_BYTES: usize = 4;
+const IGNORED_BYTES: usize = 4;
 
 pub(crate) const SNAPSHOT_SUFFIX: &str = ".snapshot";
 
@@ -36,23 +36,24 @@ pub(crate) fn snapshot_file(folder: &Path, offset: i64) -> PathBuf {
 
 pub(crate) fn encode(producers: &Producers) -> Vec<u8> {
     let entries = producers.entries();
-    let mut bytes = Vec::with_capacity(4 + entries.len() * (ENTRY_BYTES + ADDED_BYTES));
-    bytes.put_i32(i32::try_from(entries.len()).unwrap_or(i32::MAX));
+    let count: usize = entries.values().map(|entry| entry.batches().len().max(1)).sum();
+    let mut bytes = Vec::with_capacity(4 + count * ENTRY_BYTES);
+    bytes.put_i32(i32::try_from(count).unwrap_or(i32::MAX));
     for (&producer_id, entry) in entries {
-        let nothing =
-            BatchMetadata { last_sequence: -1, last_offset: -1, ..BatchMetadata::default() };
-        let batch = entry.last_batch().unwrap_or(&nothing);
-        bytes.put_i64(producer_id);
-        bytes.put_i16(entry.producer_epoch);
-        bytes.put_i32(batch.last_sequence);
-        bytes.put_i64(batch.last_offset);
-        bytes.put_i32(batch.offset_delta);
-        bytes.put_i64(entry.last_timestamp);
-        bytes.put_i32(entry.coordinator_epoch);
-        bytes.put_i64(entry.current_txn_first_offset.unwrap_or(-1));
-    }
-    for entry in entries.values() {
-        bytes.put_i32(entry.unknown_before().unwrap_or(-1));
+        let timestamp = entry.last_timestamp;
+        let none =
+            [BatchMetadata { last_sequence: -1, last_offset: -1, offset_delta: 0, timestamp }];
+        let batches = if entry.batches().is_empty() { &none } else { entry.batches() };
+        for batch in batches {
+            bytes.put_i64(producer_id);
+            bytes.put_i16(entry.producer_epoch);
+            bytes.put_i32(batch.last_sequence);
+            bytes.put_i64(batch.last_offset);
+            bytes.put_i32(batch.offset_delta);
+            bytes.put_i64(batch.timestamp);
+            bytes.put_i32(entry.coordinator_epoch);
+            bytes.put_i64(entry.current_txn_first_offset.unwrap_or(-1));
+        }
     }
     let mut file = Vec::with_capacity(CRC_COVERS_FROM + bytes.len());
     file.put_i16(VERSION);
@@ -73,11 +74,11 @@ pub(crate) fn decode(mut bytes: &[u8]) -> Result<Producers, String> {
         return Err("its CRC is wrong".to_owned());
     }
     let count = usize::try_from(bytes.get_i32()).unwrap_or(usize::MAX);
-    let is_kafkas = count.checked_mul(ENTRY_BYTES) == Some(bytes.len());
-    if !is_kafkas && count.checked_mul(ENTRY_BYTES + ADDED_BYTES) != Some(bytes.len()) {
+    let has_entries_of = |size| count.checked_mul(size) == Some(bytes.len());
+    if !has_entries_of(ENTRY_BYTES) && !has_entries_of(ENTRY_BYTES + IGNORED_BYTES) {
         return Err(format!("it says it has {count} entries and has {} bytes", bytes.len()));
     }
-    let (mut bytes, mut added) = bytes.split_at(count * ENTRY_BYTES);
+    let (mut bytes, _ignored) = bytes.split_at(count * ENTRY_BYTES);
     let mut producers = Producers::default();
     while bytes.has_remaining() {
         let producer_id = bytes.get_i64();
@@ -85,7 +86,6 @@ pub(crate) fn decode(mut bytes: &[u8]) -> Result<Producers, String> {
         let (last_sequence, last_offset) = (bytes.get_i32(), bytes.get_i64());
         let (offset_delta, timestamp) = (bytes.get_i32(), bytes.get_i64());
         let batch = BatchMetadata { last_sequence, last_offset, offset_delta, timestamp };
-        let last_batch = (last_offset >= 0).then_some(batch);
         let coordinator_epoch = bytes.get_i32();
         let first_offset = bytes.get_i64();
         let restored = RestoredProducer {
@@ -93,13 +93,9 @@ pub(crate) fn decode(mut bytes: &[u8]) -> Result<Producers, String> {
             coordinator_epoch,
             last_timestamp: timestamp,
             current_txn_first_offset: (first_offset >= 0).then_some(first_offset),
-            last_batch,
-            unknown_before: match is_kafkas {
-                true => Known::No,
-                false => Known::Yes(Some(added.get_i32()).filter(|sequence| *sequence >= 0)),
-            },
+            batch: (last_offset >= 0).then_some(batch),
         };
-        producers.insert(producer_id, ProducerEntry::restored(restored));
+        producers.restore(producer_id, restored);
     }
     Ok(producers)
 }
@@ -134,7 +130,6 @@ pub(crate) fn read(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::error::ProducerError;
     use ottla_protocol::record_batch::BatchHeader;
 
     #[test]
@@ -158,7 +153,7 @@ mod tests {
         write(&files, folder.path(), 15, &producers).unwrap();
         let path = folder.path().join("00000000000000000015.snapshot");
         let good = std::fs::read(&path).unwrap();
-        assert_eq!(good.len(), 2 + 4 + 4 + 3 * (46 + 4));
+        assert_eq!(good.len(), 2 + 4 + 4 + 3 * 46);
         assert_eq!(read(&files, folder.path(), 15).unwrap(), Ok(producers));
         for position in 0..good.len() {
             let mut bad = good.clone();
@@ -175,29 +170,28 @@ mod tests {
         BatchHeader { base_offset, producer_id: 7, base_sequence, ..BatchHeader::default() }
     }
 
-    /// Clients take DUPLICATE_SEQUENCE_NUMBER for success.
     #[test]
-    fn a_batch_that_was_never_appended_is_no_duplicate_after_a_restart() {
+    fn every_remembered_batch_is_recognized_after_a_restart() {
         let mut producers = Producers::default();
-        // The producer had expired, so the log knows it from the middle of its sequence on.
         for number in 0..8 {
-            producers.append(&batch(50 + number, i64::from(number)), None);
+            producers.append(&batch(number, i64::from(number) + 100), None);
         }
-        let file = encode(&producers);
-        let restored = decode(&file).unwrap();
-        let check = |producers: &Producers, sequence| {
-            producers.entries()[&7].check(&batch(sequence, 9), true)
+        let restored = decode(&encode(&producers)).unwrap();
+        assert_eq!(restored, producers);
+        let offset_of = |sequence| {
+            restored.entries()[&7]
+                .find_duplicate(&batch(sequence, 0))
+                .map(|found| found.last_offset)
         };
-        assert!(matches!(check(&restored, 40), Err(ProducerError::OutOfOrderSequence { .. })));
-        assert!(matches!(check(&restored, 51), Err(ProducerError::DuplicateSequence { .. })));
-        assert!(check(&restored, 58).is_ok());
+        assert_eq!([2, 3, 7].map(offset_of), [None, Some(103), Some(107)]);
+    }
 
-        // Files written by Kafka lack our addition.
-        let body = &file[CRC_COVERS_FROM..file.len() - ADDED_BYTES];
-        let kafkas = [&VERSION.to_be_bytes()[..], &crc32c::checksum(body).to_be_bytes(), body];
-        let restored = decode(&kafkas.concat()).unwrap();
-        assert!(matches!(check(&restored, 40), Err(ProducerError::OutOfOrderSequence { .. })));
-        assert!(matches!(check(&restored, 51), Err(ProducerError::OutOfOrderSequence { .. })));
-        assert!(check(&restored, 58).is_ok());
+    #[test]
+    fn the_bytes_that_older_versions_added_are_ignored() {
+        let mut producers = Producers::default();
+        producers.append(&batch(50, 9), None);
+        let body = [&encode(&producers)[CRC_COVERS_FROM..], &50_i32.to_be_bytes()].concat();
+        let file = [&VERSION.to_be_bytes()[..], &crc32c::checksum(&body).to_be_bytes(), &body];
+        assert_eq!(decode(&file.concat()), Ok(producers));
     }
 }

@@ -12,7 +12,7 @@ use ottla_common::verification::Verification;
 use ottla_protocol::record_batch::BatchHeader;
 use tracing::warn;
 
-use super::entry::{BatchMetadata, ProducerEntry, TransactionBoundary};
+use super::entry::{BatchMetadata, ProducerEntry, RestoredProducer, TransactionBoundary};
 use super::marker::{Marker, find_marker};
 use super::transactions::UnstableTransactions;
 use super::verification::{FirstWrite, PendingVerifications, PlannedWrite};
@@ -34,8 +34,8 @@ impl Producers {
         &self.entries
     }
 
-    pub fn insert(&mut self, producer_id: i64, entry: ProducerEntry) {
-        self.entries.insert(producer_id, entry);
+    pub fn restore(&mut self, producer_id: i64, restored: RestoredProducer) {
+        self.entries.entry(producer_id).or_default().restore(restored);
     }
 
     pub fn append(
@@ -72,6 +72,9 @@ pub struct AppendChecks {
     pub verification: Verification,
     /// See [`ProducerEntry::may_skip_to`].
     pub gaps_before_offset: Option<i64>,
+    /// The batch is known to be no late copy, so it may open a transaction with sequence numbers
+    /// of one that has ended.
+    pub may_reuse_sequence: bool,
 }
 
 /// The producers, their unfinished transactions, and the guards of those that are about to begin.
@@ -203,8 +206,10 @@ impl ProducerState {
             }
         }
         let may_skip = checks.gaps_before_offset.is_some_and(|at| entry.may_skip_to(header, at));
-        entry.check(header, checks.sequence && !may_skip)?;
-        Ok(None)
+        match entry.check(header, checks.sequence && !may_skip) {
+            Err(ProducerError::ReusedSequence { .. }) if checks.may_reuse_sequence => Ok(None),
+            checked => checked.map(|()| None),
+        }
     }
 
     /// Records an appended batch. Returns the transaction that it aborts, for `.txnindex`.

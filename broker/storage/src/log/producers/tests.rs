@@ -37,14 +37,17 @@ fn sequences_follow_one_another_and_retries_are_recognised() {
     for number in 0..8 {
         append(&mut entry, batch(0, number * 10, 10, i64::from(number) * 100)).unwrap();
     }
-    let found = entry.find_duplicate(&batch(0, 40, 10, 0)).unwrap();
+    let found = entry.find_duplicate(&batch(0, 40, 10, 400)).unwrap();
     assert_eq!((found.first_offset(), found.last_offset), (400, 409));
-    assert!(entry.find_duplicate(&batch(0, 40, 9, 0)).is_none(), "another batch");
-    assert!(entry.find_duplicate(&batch(1, 40, 10, 0)).is_none(), "another epoch");
-    assert!(entry.find_duplicate(&batch(0, 20, 10, 0)).is_none(), "too long ago");
+    let later = |sequence| BatchHeader { max_timestamp: 9_999, ..batch(0, sequence, 10, 0) };
+    assert!(entry.find_duplicate(&later(40)).is_none(), "other records");
+    assert!(entry.find_duplicate(&later(70)).is_some(), "the last one, with new timestamps");
+    assert!(entry.find_duplicate(&batch(0, 40, 9, 400)).is_none(), "another batch");
+    assert!(entry.find_duplicate(&batch(1, 40, 10, 400)).is_none(), "another epoch");
+    assert!(entry.find_duplicate(&batch(0, 20, 10, 200)).is_none(), "too long ago");
     assert!(matches!(
         entry.check(&batch(0, 20, 10, 0), true),
-        Err(ProducerError::DuplicateSequence { base_sequence: 20, .. })
+        Err(ProducerError::OutOfOrderSequence { base_sequence: 20, .. })
     ));
     assert!(matches!(
         entry.check(&batch(0, 90, 10, 0), true),
@@ -71,7 +74,7 @@ fn a_batch_of_an_ended_transaction_does_not_stand_in_for_one_of_the_next() {
         }
         assert!(entry.find_duplicate(&of(sequence, 99)).is_some());
     }
-    assert!(matches!(entry.check(&of(8, 99), true), Err(ProducerError::DuplicateSequence { .. })));
+    assert!(matches!(refusal(&entry, 8), ProducerError::OutOfOrderSequence { .. }));
 }
 
 #[test]

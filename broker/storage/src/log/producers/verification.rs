@@ -205,7 +205,7 @@ mod tests {
         verification: Verification,
     ) -> Result<(), ProducerError> {
         let batch = ProducerBatch { header, marker: None, transaction_version: 0 };
-        let checks = AppendChecks { sequence: true, verification, gaps_before_offset: None };
+        let checks = AppendChecks { sequence: true, verification, ..AppendChecks::default() };
         state.check([batch].into_iter(), checks)?;
         state.append(batch);
         Ok(())

@@ -27,6 +27,8 @@ pub struct LeaderAppend {
     pub now_ms: i64,
     /// For a batch that opens a transaction: the proof that its coordinator has confirmed it.
     pub verification: Verification,
+    /// See [`AppendChecks::may_reuse_sequence`].
+    pub may_reuse_sequence: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -138,6 +140,7 @@ impl LogWriter {
             sequence: append.origin == AppendOrigin::Client,
             verification: append.verification,
             gaps_before_offset: self.gaps_before_offset(config),
+            may_reuse_sequence: append.may_reuse_sequence,
         };
         if let Some(duplicate) = self.producers.check(producer_batches, checks)? {
             return Ok(self.duplicate_info(&duplicate, config));
