@@ -9,7 +9,7 @@ use ottla_protocol::messages::fetch::request::ForgottenTopic;
 use ottla_protocol::messages::fetch::{FetchRequest, FetchResponse};
 use ottla_tests::node::Node;
 
-use crate::helpers::{all_topics, create, fetch, put, values};
+use crate::helpers::{all_topics, batch, create, fetch, produce, put, values};
 
 /// The error code of the first partition.
 fn error(response: &FetchResponse) -> ErrorCode {
@@ -150,6 +150,28 @@ async fn a_fetch_waits_until_min_bytes_are_available() {
     put(&mut producer, "t", &["third"]).await;
     let response = consumer.receive::<FetchRequest>(12, waiting).await.unwrap();
     assert_eq!(values(&response.responses[0].partitions[0]), ["second", "third"]);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_fetch_of_a_backlog_does_not_wait_for_min_bytes() {
+    let node = Node::start(&[]).await.unwrap();
+    let mut client = node.client().await.unwrap();
+    create(&mut client, "t", 1).await;
+    create(&mut client, "later", 1).await;
+    for _ in 0..3 {
+        put(&mut client, "t", &[&"x".repeat(600)]).await;
+    }
+    let mut request = fetch(&[("t", 0, 0), ("later", 0, 0)]);
+    (request.min_bytes, request.max_wait_ms) = (1000, 30_000);
+    request.topics[0].partitions[0].partition_max_bytes = 1000;
+    let fetching = client.send(12, &request).await.unwrap();
+    // Requests take effect in their order, so only a fetch that waits can see this record.
+    let writing = produce(1, vec![("later", 0, batch(&[&"y".repeat(600)], Default::default()))]);
+    client.send(9, &writing).await.unwrap();
+    let response = client.receive::<FetchRequest>(12, fetching).await.unwrap();
+    let counts = [0, 1].map(|topic| values(&response.responses[topic].partitions[0]).len());
+    assert_eq!(counts, [1, 0]);
     node.stop().await;
 }
 

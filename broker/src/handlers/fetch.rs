@@ -5,7 +5,7 @@
 //!   `max_bytes` in total and `partition_max_bytes` for each partition; the first batch is returned
 //!   whatever its size.
 //! - With fewer than `min_bytes` available, waits up to `max_wait_ms` for more. Returns errors and
-//!   divergences immediately.
+//!   divergences immediately, and records too if a partition has more than the response can take.
 //! - Followers read up to the log's end, and their positions advance the high watermark and change
 //!   the ISR. A replica fetch must come from a connection authenticated as that broker, at its
 //!   current epoch; otherwise it is CLUSTER_AUTHORIZATION_FAILED and has no effect. A waiting

@@ -297,6 +297,8 @@ impl Fetch {
                         return;
                     }
                     if !read.records.is_empty() {
+                        // Waiting for `min_bytes` would only delay the rest.
+                        self.is_urgent |= read.next_offset < partition.log_end_offset();
                         self.note_sent(key, position, &partition, &read, read_began);
                     }
                     with_cleaned_offset(success(read), &partition)

@@ -63,6 +63,8 @@ pub(crate) struct FetchRead {
     size: u64,
     /// Whether the client must learn of something other than records.
     is_urgent: bool,
+    /// Whether a partition has records beyond those that were read. Waiting would only delay them.
+    is_behind: bool,
     /// The number of partitions that may have records later, unlike those that do not exist.
     readable: usize,
 }
@@ -84,7 +86,8 @@ impl ConsumerFetch {
     /// Whether the response should be sent now.
     pub(crate) fn is_enough(&self, read: &FetchRead) -> bool {
         let Limits { wait, min_bytes, .. } = self.limits;
-        wait.is_zero() || read.is_urgent || read.readable == 0 || read.size >= min_bytes
+        let has_enough = read.size >= min_bytes || (read.is_behind && read.size > 0);
+        wait.is_zero() || read.is_urgent || read.readable == 0 || has_enough
     }
 
     /// Reads what is available now. Waits only for the disk.
@@ -93,13 +96,15 @@ impl ConsumerFetch {
             partitions: Vec::with_capacity(self.session.wanted.len()),
             size: 0,
             is_urgent: false,
+            is_behind: false,
             readable: 0,
         };
         let mut left = self.limits.max_bytes;
         for wanted in &self.session.wanted {
             let is_first = read.size == 0;
             let found = self.read_partition(wanted, left, is_first).await;
-            let mut data = found.unwrap_or_else(|refused| failure(&refused));
+            let (mut data, is_behind) = found.unwrap_or_else(|refused| (failure(&refused), false));
+            read.is_behind |= is_behind;
             data.partition_index = wanted.key.1;
             let size = data.records.as_ref().map_or(0, Records::len);
             left = left.saturating_sub(size);
@@ -116,22 +121,24 @@ impl ConsumerFetch {
         read
     }
 
+    /// Also returns whether the partition has more records for this consumer.
     async fn read_partition(
         &self,
         wanted: &WantedPartition,
         left: usize,
         is_first: bool,
-    ) -> Result<PartitionData, ReadRefused> {
+    ) -> Result<(PartitionData, bool), ReadRefused> {
         let partition = self.find(wanted)?;
         let nearer = self.nearer(&partition, wanted);
         let partition_max = usize::try_from(wanted.max_bytes).unwrap_or(0);
+        let reader = Reader::Consumer(self.limits.isolation);
         let request = ReadRequest {
             offset: wanted.fetch_offset,
             end_offset: i64::MAX,
             // A consumer that is sent elsewhere gets everything except records.
             max_bytes: if nearer.is_some() { 0 } else { partition_max.min(left) },
             min_one_batch: is_first && nearer.is_none(),
-            reader: Reader::Consumer(self.limits.isolation),
+            reader,
             purpose: ReadPurpose::Fetch(Fetcher {
                 follower_allowed: self.context.version() >= FOLLOWER_READS_FROM,
                 current_leader_epoch: wanted.current_leader_epoch,
@@ -140,7 +147,9 @@ impl ConsumerFetch {
         };
         let read = partition.read(request).await?;
         let nearer = nearer.filter(|_| read.diverging_epoch.is_none());
-        Ok(PartitionData { preferred_read_replica: nearer.map_or(-1, |id| id.0), ..success(read) })
+        let is_behind = read.next_offset < partition.upper_bound(reader);
+        let preferred_read_replica = nearer.map_or(-1, |id| id.0);
+        Ok((PartitionData { preferred_read_replica, ..success(read) }, is_behind))
     }
 
     /// The follower in the consumer's rack from which it should read instead, if any.
@@ -230,7 +239,10 @@ impl ConsumerFetch {
             }
             let here = partition
                 .available_bytes(wanted.fetch_offset, Reader::Consumer(self.limits.isolation));
-            available += here.min(u64::try_from(wanted.max_bytes).unwrap_or(0).max(1));
+            if here > u64::try_from(wanted.max_bytes).unwrap_or(0) {
+                return true;
+            }
+            available += here;
         }
         available >= self.limits.min_bytes
     }
