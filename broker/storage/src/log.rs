@@ -573,6 +573,21 @@ impl Log {
         self.delete_segments(now_ms, false)
     }
 
+    /// Closes the active segment of a compacted log when its time is over, so that a partition
+    /// without writes is compacted too. Returns whether it did.
+    pub(crate) fn roll_if_overdue(&self, now_ms: i64) -> Result<bool, StorageError> {
+        let config = self.config();
+        let is_overdue = || self.segments().active().is_overdue(&config, now_ms);
+        if !config.cleanup_compact || !is_overdue() {
+            return Ok(false);
+        }
+        let mut writer = self.writer()?;
+        if !is_overdue() {
+            return Ok(false);
+        }
+        writer.roll(&config, self.log_end_offset(), now_ms).map(|_| true)
+    }
+
     fn delete_segments(&self, now_ms: i64, by_age: bool) -> Result<usize, StorageError> {
         let mut writer = self.writer()?;
         if self.cleaning.is_in_progress() {

@@ -243,15 +243,23 @@ impl Segment {
     pub(crate) fn should_roll(&self, batch: &BatchHeader, config: &LogConfig, now_ms: i64) -> bool {
         let state = self.state.read();
         let size = state.size.saturating_add(batch.size_bytes() as u64);
-        let age_max_ms = config.segment_age_max_ms();
-        let jitter_max_ms = config.segment_jitter_ms.min(age_max_ms);
-        let jitter_ms = roll_jitter_ms(&self.folder, self.base_offset, jitter_max_ms);
         state.size > 0
             && (size > u64::from(config.segment_bytes)
-                || state.age_ms(batch, now_ms) > age_max_ms - jitter_ms
+                || state.age_ms(batch, now_ms) > self.age_max_ms(config)
                 || state.offset_index.is_full(config.segment_index_bytes)
                 || state.time_index.is_full(config.segment_index_bytes))
             || !state.offset_index.can_hold(batch.last_offset())
+    }
+
+    /// Whether the segment should be closed for its age, although no batch arrives.
+    pub(crate) fn is_overdue(&self, config: &LogConfig, now_ms: i64) -> bool {
+        self.state.read().is_overdue(self.age_max_ms(config), now_ms)
+    }
+
+    fn age_max_ms(&self, config: &LogConfig) -> i64 {
+        let age_max_ms = config.segment_age_max_ms();
+        let jitter_max_ms = config.segment_jitter_ms.min(age_max_ms);
+        age_max_ms - roll_jitter_ms(&self.folder, self.base_offset, jitter_max_ms)
     }
 
     /// Writes batches at the end: all of them or, if it fails, none, unless the failure says that

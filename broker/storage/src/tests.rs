@@ -152,7 +152,13 @@ fn append_in(log: &Log, records: Bytes, leader_epoch: i32) -> Result<AppendInfo,
 }
 
 fn append_of(leader_epoch: i32, origin: AppendOrigin) -> LeaderAppend {
-    LeaderAppend { leader_epoch, origin, now_ms: NOW_MS, verification: Verification::NotNeeded }
+    LeaderAppend {
+        leader_epoch,
+        origin,
+        now_ms: NOW_MS,
+        verification: Verification::NotNeeded,
+        may_reuse_sequence: false,
+    }
 }
 
 /// All batches from an offset on.

@@ -84,6 +84,7 @@ pub(crate) fn view(log: &Log) -> Result<LogView, StorageError> {
         start_offset: log.log_start_offset(),
         last_stable_offset: log.last_stable_offset(),
         cleaned_offset,
+        tombstones_due_ms: wants_first.then(|| log.cleaning().tombstones_due_ms()),
     })
 }
 
@@ -111,6 +112,7 @@ pub(crate) fn clean(
         last_of_producer: last_of_producers(log)?,
         epoch_starts: epoch_starts(log),
         keys: KeyMap::new(0, config.load_percent, 0),
+        tombstones_due_ms: i64::MAX,
         done: Cleaned::default(),
     };
     match pass.run(cleanable, config) {
@@ -173,6 +175,8 @@ struct Pass<'a> {
     last_of_producer: BTreeMap<i64, LastOfProducer>,
     epoch_starts: BTreeSet<i64>,
     keys: KeyMap,
+    /// When the first of the tombstones and markers that this pass has kept may be removed.
+    tombstones_due_ms: i64,
     done: Cleaned,
 }
 
@@ -193,7 +197,8 @@ impl Pass<'_> {
             .cloned()
             .collect();
         self.index_keys(&closed, cleanable, config)?;
-        let end_offset = self.keys.latest_offset() + 1;
+        // Without a dirty part, the pass may end before what is compacted already.
+        let end_offset = (self.keys.latest_offset() + 1).max(cleanable.first_dirty_offset);
         self.done.keys = self.keys.len();
         self.done.end_offset = end_offset;
         let rewritten: Vec<Arc<Segment>> =
@@ -215,6 +220,11 @@ impl Pass<'_> {
             rest = others;
         }
         self.log.note_cleaned(end_offset, self.truncations);
+        // Tombstones that expire one after the other must not cost a pass each.
+        let backoff_ms = i64::try_from(config.backoff_ms).unwrap_or(i64::MAX);
+        let pause_ms = self.config.max_compaction_lag_ms.min(self.config.delete_retention_ms);
+        let earliest_ms = self.now_ms.saturating_add(pause_ms.max(backoff_ms));
+        self.log.cleaning().set_tombstones_due_ms(self.tombstones_due_ms.max(earliest_ms));
         Ok(self.done)
     }
 

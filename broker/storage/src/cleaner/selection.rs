@@ -32,6 +32,9 @@ pub(crate) struct LogView {
     pub last_stable_offset: i64,
     /// How far the log is compacted, if it ever was.
     pub cleaned_offset: Option<i64>,
+    /// When the clean part has tombstones to remove. `None` if `max.compaction.lag.ms` is not set:
+    /// they wait for the next pass then.
+    pub tombstones_due_ms: Option<i64>,
 }
 
 /// The topic configs that compaction depends on.
@@ -55,7 +58,7 @@ pub(crate) struct Cleanable {
     /// Bytes before the dirty part.
     pub clean_bytes: u64,
     pub dirty_bytes: u64,
-    /// A record has waited longer than `max.compaction.lag.ms`.
+    /// A record has waited longer than `max.compaction.lag.ms`, or tombstones have expired.
     pub is_overdue: bool,
 }
 
@@ -101,8 +104,9 @@ pub(crate) fn cleanable(view: &LogView, rules: &CompactionRules, now_ms: i64) ->
     let oldest_ms = dirty.iter().filter_map(|s| s.first_ms).filter(|ms| *ms > 0).min();
     // Records cannot be overdue while the minimum still protects them.
     let max_lag_ms = rules.max_lag_ms.max(rules.min_lag_ms);
-    let is_overdue = oldest_ms.is_some_and(|ms| now_ms.saturating_sub(ms) > max_lag_ms);
-    (!dirty.is_empty()).then_some(Cleanable {
+    let is_overdue = oldest_ms.is_some_and(|ms| now_ms.saturating_sub(ms) > max_lag_ms)
+        || (!clean.is_empty() && view.tombstones_due_ms.is_some_and(|ms| ms <= now_ms));
+    (is_overdue || !dirty.is_empty()).then_some(Cleanable {
         first_dirty_offset,
         first_uncleanable_offset,
         clean_bytes: bytes(clean),
@@ -113,8 +117,7 @@ pub(crate) fn cleanable(view: &LogView, rules: &CompactionRules, now_ms: i64) ->
 
 /// Whether enough is dirty, or has been for long enough, for a pass.
 pub(crate) fn is_due(cleanable: &Cleanable, rules: &CompactionRules) -> bool {
-    cleanable.dirty_bytes > 0
-        && (cleanable.is_overdue || cleanable.dirty_ratio() > rules.min_dirty_ratio)
+    cleanable.is_overdue || cleanable.dirty_ratio() > rules.min_dirty_ratio
 }
 
 /// Overdue logs come first, then the dirtiest.
@@ -187,7 +190,13 @@ mod tests {
         };
         let segments: Vec<_> = (0..).zip(sizes).map(segment).collect();
         let end = segments.last().unwrap().end_offset;
-        LogView { segments, start_offset: 0, last_stable_offset: end, cleaned_offset }
+        LogView {
+            segments,
+            start_offset: 0,
+            last_stable_offset: end,
+            cleaned_offset,
+            tombstones_due_ms: None,
+        }
     }
 
     #[test]

@@ -17,6 +17,9 @@ struct State {
     last_error: Option<String>,
     /// Monotonic time.
     paused_until_ms: u64,
+    /// When a pass can remove tombstones or markers, in wall time. 0 until the first pass, since
+    /// only a pass finds out.
+    tombstones_due_ms: i64,
 }
 
 impl CleaningState {
@@ -38,6 +41,14 @@ impl CleaningState {
         let mut state = self.state.lock();
         state.in_progress = false;
         state.paused_until_ms = paused_until_ms.unwrap_or(state.paused_until_ms);
+    }
+
+    pub(crate) fn tombstones_due_ms(&self) -> i64 {
+        self.state.lock().tombstones_due_ms
+    }
+
+    pub(crate) fn set_tombstones_due_ms(&self, due_ms: i64) {
+        self.state.lock().tombstones_due_ms = due_ms;
     }
 
     /// Whether a pass is running. Retention deletes no segments during a pass.

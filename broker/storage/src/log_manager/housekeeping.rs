@@ -72,7 +72,12 @@ impl LogManager {
                     self.producer_id_expiration_ms.load(Ordering::Relaxed),
                 );
             }
-            if log.is_flush_due(now_ms) || (is_crowded && log.unflushed_records() > 0) {
+            // A directory that fails reports that by itself.
+            let has_rolled = is_clock_trusted
+                && !log.dir().space().is_short()
+                && log.roll_if_overdue(now_ms).unwrap_or(false);
+            if has_rolled || log.is_flush_due(now_ms) || (is_crowded && log.unflushed_records() > 0)
+            {
                 self.flusher.request(log);
             }
             log.remove_deleted_files(removed_until(log.dir()));

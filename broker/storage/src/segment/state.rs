@@ -64,6 +64,16 @@ impl SegmentState {
         }
     }
 
+    /// Whether the segment is older than `age_max_ms` without a new batch to compare with.
+    pub fn is_overdue(&self, age_max_ms: i64, now_ms: i64) -> bool {
+        // Records with old timestamps would otherwise get a segment each.
+        const OPEN_MIN_MS: i64 = 60_000;
+        let since_ms = self.first_timestamp.filter(|ms| *ms >= 0).unwrap_or(self.created_ms);
+        self.size > 0
+            && now_ms.saturating_sub(since_ms) > age_max_ms
+            && now_ms.saturating_sub(self.created_ms) > age_max_ms.min(OPEN_MIN_MS)
+    }
+
     /// Updates state and indexes for a batch at `position`, which must be the end so far.
     pub(crate) fn add_batch(
         &mut self,

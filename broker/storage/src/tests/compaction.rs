@@ -737,3 +737,20 @@ fn a_compacted_log_has_the_same_value_for_each_key() {
         run(seed);
     }
 }
+
+#[test]
+fn a_log_without_writes_loses_a_deleted_value_and_then_its_tombstone() {
+    let fixture = Fixture::new(LogConfig { max_compaction_lag_ms: 5000, ..compacted() });
+    let log = fixture.open();
+    put(&log, BatchOptions::default(), &[("a", Some("secret")), ("b", Some("1")), ("a", None)]);
+    log.set_high_watermark(3);
+    assert!(!log.roll_if_overdue(NOW_MS + 4000).unwrap());
+    assert!(log.roll_if_overdue(NOW_MS + 6000).unwrap());
+    assert!(!log.roll_if_overdue(NOW_MS + 60_000).unwrap(), "the new segment is empty");
+    clean(&log, NOW_MS + 6000);
+    assert_eq!(contents(&log), "b=1@1 a-@2");
+    assert!(clean_at(&log, NOW_MS + 6500, 1 << 16).is_none());
+    clean(&log, NOW_MS + 60_000);
+    assert_eq!(contents(&log), "b=1@1");
+    assert!(clean_at(&log, i64::MAX - 1, 1 << 16).is_none(), "nothing is left to remove");
+}

@@ -18,7 +18,7 @@ config_keys! {
     Int "compression.zstd.level" = "3", Between(-131_072, 22), ClusterWide, Works:
         "Level used where the broker itself compresses with zstd.";
     Long "delete.retention.ms" = "86400000", AtLeast(0), ClusterWide, Works:
-        "Time for which tombstones are kept after they were compacted.";
+        "Tombstones are kept for at least this long after they were compacted.";
     Boolean "errors.deadletterqueue.group.enable" = "false", Any, ClusterWide, Works:
         "Whether share groups may write what they cannot deliver to this topic.";
     Long "file.delete.delay.ms" = "60000", AtLeast(0), ClusterWide, Works:
@@ -38,7 +38,8 @@ config_keys! {
     Long "local.retention.ms" = "-2", AtLeast(-2), ClusterWide, Works:
         "Time for which tiered segments are kept locally; -2 follows retention.ms.";
     Long "max.compaction.lag.ms" = "9223372036854775807", AtLeast(1), ClusterWide, Works:
-        "A record is not left uncompacted for longer than this.";
+        "A record is not left uncompacted for longer than this, also in a partition without \
+         writes. If it is set, expired tombstones do not wait for new records either.";
     Int "max.decompressed.message.bytes" = "2147483639", Between(1, 2_147_483_639),
         ClusterWide, Works:
         "Largest record that may come out of a compressed batch; larger ones are refused.";

@@ -137,6 +137,14 @@ impl Pass<'_> {
                 }
             };
             if let Some((header, bytes)) = kept {
+                let due_ms = match (is_expired, may_expire) {
+                    (false, _) => header.delete_horizon_ms(),
+                    (true, false) => {
+                        Some(self.now_ms.saturating_add(self.config.delete_retention_ms))
+                    }
+                    (true, true) => None,
+                };
+                self.tombstones_due_ms = self.tombstones_due_ms.min(due_ms.unwrap_or(i64::MAX));
                 self.spend(bytes.len() as u64)?;
                 writer.push(header, bytes)?;
             }
