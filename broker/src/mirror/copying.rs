@@ -177,6 +177,12 @@ impl Planner {
             } else if may_cut && progress.agrees(leader_epoch) && partition.followers_agree() {
                 find(Finding::Agrees);
             }
+            let began_empty = mirror.began_empty.contains(&name.partition);
+            let follows =
+                progress.has_followed() || progress.source().is_some_and(|it| it.end == 0);
+            if !began_empty && follows && partition.log_end_offset() == 0 {
+                find(Finding::BeganEmpty);
+            }
             let is_outdated = mirror.outdated_at_ms.is_some_and(|at_ms| at_ms <= now_ms);
             let is_stopped = is_outdated || mirror.stop_of(name.partition).is_some();
             let stall = progress.stall(!is_stopped && mirror.outdated_at_ms.is_some());
@@ -194,6 +200,7 @@ impl Planner {
                 source_epoch: at_source.leader_epoch,
                 source_id: topic.id,
                 may_cut,
+                began_empty,
                 follows_start: !value.settings.is_standby,
             };
             let key = FetcherKey { broker, number: spread % FETCHERS };

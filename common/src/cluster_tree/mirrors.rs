@@ -144,6 +144,10 @@ pub struct MirroredTopic {
     pub stop: Option<StopReason>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub stopped: BTreeMap<i32, StopReason>,
+    /// The partitions that were copied while they were empty at offset 0. Their logs cannot show
+    /// that, and a later start at the source is a gap for them.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub began_empty: BTreeSet<i32>,
     /// The partitions that may drop records to agree with the source, until they do agree.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub may_cut: BTreeSet<i32>,

@@ -119,6 +119,22 @@ async fn an_empty_copy_stops_at_a_gap() {
     source.stop().await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_that_never_had_a_record_stops_at_a_gap_after_a_restart() {
+    let (source, mut mirror) = pair(1, 1).await;
+    let is_noted = |image: &ottla_metadata::image::MetadataImage| {
+        image.mirrors.topic(TOPIC).is_some_and(|topic| !topic.began_empty.is_empty())
+    };
+    until(true, async || is_noted(&mirror.brokers.broker(1).parts().image.load())).await;
+    mirror.brokers.stop_broker(1).await.unwrap();
+    source.write(0, 0..10).await;
+    source.admin.delete_records(&[(partition(0), 9)]).await.remove(0).1.unwrap();
+    mirror.start_again(1).await;
+    assert_eq!(stop_reason(&mirror).await, StopReason::Gap { source_start_offset: 9 });
+    mirror.stop().await;
+    source.stop().await;
+}
+
 /// A mirror that has copied the first ten records of a topic which its source compacts at once.
 async fn compacting_pair() -> (Side, Side) {
     let cleaner = [("log.cleaner.backoff.ms", "50")];

@@ -177,6 +177,11 @@ pub(super) fn partition_status(
     let source = progress.and_then(Progress::source).filter(|_| !mirror.is_copied_back);
     let (number, start_offset) =
         (partition.topic_partition().partition, partition.log_start_offset());
+    // An empty copy has not caught up before it would notice a gap.
+    let is_unguarded = mirror.state.is_copying()
+        && partition.log_end_offset() == 0
+        && !mirror.began_empty.contains(&number);
+    let source = source.filter(|source| !is_unguarded || source.end > 0);
     let opened_at = usize::try_from(number).ok().and_then(|at| mirror.end_offsets.get(at).copied());
     let copy = progress.filter(|_| !mirror.state.is_open());
     MirrorPartitionStatus {

@@ -21,6 +21,8 @@ pub(super) enum Finding {
     Cut(CutRecords),
     /// The source continues the log of every in-sync replica, so no more may be cut.
     Agrees,
+    /// The source continues a copy that is empty at offset 0.
+    BeganEmpty,
 }
 
 /// A finding counts only in the leadership that has made it.
@@ -63,7 +65,7 @@ pub(super) async fn record(link: &Link, found: Vec<Found>) {
                 %mirror, %partition, first_offset, end_offset,
                 "moving records that the source does not have to the trash"
             ),
-            Finding::LowEpoch(_) | Finding::Agrees => {}
+            Finding::LowEpoch(_) | Finding::Agrees | Finding::BeganEmpty => {}
         }
         let of_topic = by_topic.entry(Arc::clone(&partition.topic)).or_default();
         of_topic.insert(partition.partition, found);
@@ -108,6 +110,9 @@ fn apply(edit: &mut TopicEdit<'_>, link: &str, found: &Found) {
             edit.raise(number, found.leader_epoch.saturating_add(1), true);
         }
         Finding::Cut(_) => {}
+        Finding::BeganEmpty => {
+            mirror.began_empty.insert(number);
+        }
         Finding::Agrees => {
             mirror.may_cut.remove(&number);
         }

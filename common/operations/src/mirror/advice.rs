@@ -99,6 +99,17 @@ fn after_stop(link: &LinkStatus) -> NextStep {
             "Let another replica lead that partition at the source, then try again.",
             format!("mirror resume {name}"),
         ),
+        (Some((topic, StopReason::Gap { .. })), true) => (
+            "The copy misses records that the source has deleted, and cannot get them. Its older \
+             records may exist only here: a failover of this topic keeps them. Save them before \
+             you start over with \"ottla mirror recopy\".",
+            format!("mirror failover {name} {topic} --dry-run"),
+        ),
+        (Some((topic, StopReason::Gap { .. })), false) => (
+            "The copy misses records that the source has deleted, and cannot get them. Read the \
+             older records that you need first: this moves them to the trash, and starts over.",
+            format!("mirror recopy {name} {topic}"),
+        ),
         (Some((topic, _)), true) => (
             "The copy has records that the source lacks. A failover of this topic keeps them. Save \
              them before you follow the source with \"ottla mirror recopy\".",
@@ -192,6 +203,17 @@ mod tests {
             let command = next_step(&link).command;
             let safe = ["mirror resume old", "mirror failover old orders --dry-run"];
             assert!(safe.contains(&command.as_str()), "{reason}: {command}");
+        }
+    }
+
+    #[test]
+    fn a_copy_with_a_gap_is_said_to_miss_records() {
+        for is_standby in [false, true] {
+            let mut link = link();
+            link.settings.is_standby = is_standby;
+            let reason = StopReason::Gap { source_start_offset: 9 };
+            link.topics[0].stopped.push(StoppedPartition { partition: Some(0), reason });
+            assert!(next_step(&link).text.starts_with("The copy misses records"));
         }
     }
 

@@ -47,13 +47,15 @@ pub(in crate::mirror::copying) struct Assigned {
     pub source_epoch: i32,
     pub source_id: TopicId,
     pub may_cut: bool,
+    pub began_empty: bool,
     pub follows_start: bool,
 }
 
 impl PartialEq for Assigned {
     fn eq(&self, other: &Self) -> bool {
         let values = |copy: &Self| {
-            (copy.leader_epoch, copy.source_epoch, copy.source_id, copy.may_cut, copy.follows_start)
+            let flags = (copy.may_cut, copy.began_empty, copy.follows_start);
+            (copy.leader_epoch, copy.source_epoch, copy.source_id, flags)
         };
         Arc::ptr_eq(&self.partition, &other.partition)
             && Arc::ptr_eq(&self.progress, &other.progress)
@@ -311,7 +313,7 @@ impl PartitionCopy {
         if offset >= start {
             return Err(CopyFailure::Source(ErrorCode::OffsetOutOfRange));
         }
-        if offset > 0 || progress.has_followed() {
+        if offset > 0 || self.assigned.began_empty || progress.has_followed() {
             return Err(self.contradicted(offset, Cut::StartOver(start)));
         }
         // A new copy begins where the source does.
