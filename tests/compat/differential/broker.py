@@ -99,6 +99,10 @@ class Broker:
     def close(self) -> None:
         self._connection.close()
 
+    def reconnect(self) -> None:
+        self._connection.close()
+        self._connection = Connection(self.address)
+
     def create_topic(self, configs: dict[str, int]) -> None:
         topic = string(self.topic) + struct.pack(">ih", len(PARTITIONS), 1) + structs([])
         topic += structs(string(key) + string(str(value)) for key, value in configs.items())

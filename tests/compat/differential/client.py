@@ -23,6 +23,9 @@ class Protocol:
         return self.is_transactional and self.produce_version < 12
 
 
+# Ottla's answer to sequence numbers that an ended transaction has used.
+REUSED = "UNKNOWN_PRODUCER_ID"
+
 PLAIN = Protocol("plain", 9)
 PROTOCOLS = [
     Protocol("idempotent", 9),
@@ -54,6 +57,8 @@ class Exchange:
     result: str = ""
     # Whether the batch was appended. None for requests to the coordinator.
     stored: bool | None = None
+    # Whether the connection has refused reused sequence numbers of this producer and partition before.
+    is_after_reuse: bool = field(default=False, compare=False)
 
     @property
     def is_acknowledged(self) -> bool:
@@ -68,7 +73,7 @@ class Exchange:
 class Violation:
     kind: str
     detail: str
-    # No broker can avoid it.
+    # Kafka does the same, and no answer would suit every client.
     is_inevitable: bool = False
 
 
@@ -80,6 +85,11 @@ class Client:
         # These two are emptied by the comparison after each step.
         self.exchanges: list[Exchange] = []
         self.violations: list[Violation] = []
+        self._reused: set[tuple[int, int, int]] = set()
+
+    def reconnect(self) -> None:
+        self.broker.reconnect()
+        self._reused.clear()
 
     def add_producer(self, protocol: Protocol) -> None:
         transactional_id = f"{self.broker.topic}-{len(self.producers)}" if protocol.is_transactional else None
@@ -130,7 +140,11 @@ class Client:
                 lengths[partition] += stored
                 error, offset = answer[partition]
                 asked = f"partition {partition}, {batch}"
-                exchanges.append(Exchange(producer.protocol, situation, asked, error, f"offset {offset}", stored))
+                stream = (batch.producer_id, batch.epoch, partition)
+                result = f"offset {offset}"
+                exchanges.append(Exchange(producer.protocol, situation, asked, error, result, stored, stream in self._reused))
+                if error == REUSED:
+                    self._reused.add(stream)
                 if not exchanges[-1].is_acknowledged:
                     refused.add(partition)
                 self._check(exchanges[-1], [each.offset for each in log if each == batch], offset)
@@ -153,6 +167,8 @@ class Client:
             fault = "stores twice"
         elif exchange.stored and exchange.subject == Situation.OVERTAKING:
             fault = "stores out of order"
+            # The refused batch was too large. Some clients split it, others give it up and count on.
+            is_inevitable = True
         else:
             return
         self.violations.append(Violation(f"{fault}: {exchange.subject}", exchange.request, is_inevitable))

@@ -11,7 +11,7 @@ from random import Random
 import fetches
 import writes
 from broker import Fetch
-from client import PROTOCOLS, Client, Exchange
+from client import PROTOCOLS, REUSED, Client, Exchange
 from report import Difference, Report
 from situations import MAX_MESSAGE_BYTES, Situation
 
@@ -158,8 +158,13 @@ def _describe(exchange: Exchange) -> str:
 
 
 def _kind(kafka: Exchange, ottla: Exchange) -> str:
-    # These two kinds hold with any error that clients do not take for success.
-    if kafka.error == "NONE" and not ottla.is_acknowledged and kafka.subject in (Situation.ENDED, Situation.OVERTAKING):
+    if kafka.protocol.adds_partitions:
+        is_old = ottla.subject in (Situation.ENDED, Situation.OLD_SEQUENCE)
+        if ottla.error == REUSED and (is_old or ottla.is_after_reuse):
+            return "Ottla refuses: reused sequence numbers, or a batch behind them"
+        if ottla.stored and is_old and ottla.is_after_reuse:
+            return "Ottla stores: reused sequence numbers, sent again after the refusal"
+    if kafka.error == "NONE" and not ottla.is_acknowledged and kafka.subject == Situation.ENDED:
         return f"Ottla refuses: {kafka.subject}"
     outcomes = f"Kafka {kafka.outcome}, Ottla {ottla.outcome}" if kafka.outcome != ottla.outcome else "another result"
     return f"{kafka.protocol.name}, {kafka.subject}: {outcomes}"
