@@ -158,12 +158,34 @@ async fn a_new_producers_batch_does_not_overtake_a_refused_one() {
     // A client that does not repeat the refused batch is held back only once.
     assert_eq!(send("y", 8, 1).await, ErrorCode::UnknownTopicOrPartition);
     assert_eq!(send("y", 8, 1).await, ErrorCode::None);
-    // No client repeats a batch that is too large, so the next one does not wait for it.
+    // No client repeats a record that is too large, so the next one does not wait for it.
     assert_eq!(send(&"z".repeat(1_100_000), 9, 0).await, ErrorCode::MessageTooLarge);
     assert_eq!(send("z", 9, 1).await, ErrorCode::None);
 
     let response = admin.call(12, &fetch(&[("t", 0, 0)])).await.unwrap();
     assert_eq!(values(&response.responses[0].partitions[0]), ["a", "b", "c", "y", "z"]);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_producers_batch_waits_once_for_the_parts_of_one_that_was_too_large() {
+    let node = Node::start(&[("message.max.bytes", "2000")]).await.unwrap();
+    let mut client = node.client().await.unwrap();
+    create(&mut client, "t", 1).await;
+    let mut send = async |values: &[&str], producer_id, sequence| {
+        let request = produce(-1, vec![("t", 0, sequenced(values, producer_id, sequence))]);
+        ErrorCode::from_code(only_partition(&client.call(9, &request).await.unwrap()).error_code)
+    };
+    let half = "h".repeat(1500);
+    for producer_id in [7, 8] {
+        assert_eq!(send(&[&half, &half], producer_id, 0).await, ErrorCode::MessageTooLarge);
+        assert_eq!(send(&["next"], producer_id, 2).await, ErrorCode::NotEnoughReplicas);
+    }
+    // Java's client sends the parts; aiokafka gives them up.
+    for sequence in 0..3 {
+        assert_eq!(send(&[&half], 7, sequence).await, ErrorCode::None);
+    }
+    assert_eq!(send(&["next"], 8, 2).await, ErrorCode::None);
     node.stop().await;
 }
 

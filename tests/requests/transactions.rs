@@ -212,15 +212,26 @@ async fn numbers_of_an_ended_transaction_are_refused_until_the_client_sends_them
     }
     assert_eq!(producer.end(4, false).await.error_code, 0);
 
-    // KafkaJS keeps its epoch, and takes the numbers back after each error.
-    for is_committed in [false, true] {
-        assert_eq!(producer.add_partition("t").await, ErrorCode::None);
-        assert_eq!(producer.produce(11, "stored", 0).await, ErrorCode::None);
-        assert_eq!(producer.produce(11, "stored", 0).await, ErrorCode::None, "a retry");
-        assert_eq!(producer.end(4, is_committed).await.error_code, 0);
-    }
-    // Three records and four markers.
-    producer.stable_until(7).await;
+    // KafkaJS keeps its epoch, and takes the numbers back. Its connection may have been closed.
+    producer.client = node.client().await.unwrap();
+    assert_eq!(producer.add_partition("t").await, ErrorCode::None);
+    assert_eq!(producer.produce(11, "refused", 0).await, ErrorCode::UnknownProducerId, "a copy");
+    producer.client = node.client().await.unwrap();
+    assert_eq!(producer.produce(11, "stored", 0).await, ErrorCode::None);
+    assert_eq!(producer.produce(11, "stored", 0).await, ErrorCode::None, "a retry");
+
+    // It also takes back those of a partition that has stored its part of a failed request.
+    let parts = vec![("t", 0, producer.records("stored", 1)), ("t", 0, bytes::Bytes::new())];
+    let request = ProduceRequest { transactional_id: Some("x".into()), ..produce(-1, parts) };
+    producer.client.call(11, &request).await.unwrap();
+    assert_eq!(producer.end(4, false).await.error_code, 0);
+    assert_eq!(producer.add_partition("t").await, ErrorCode::None);
+    assert_eq!(producer.produce(11, "stored", 1).await, ErrorCode::None);
+    assert_eq!(producer.end(4, true).await.error_code, 0);
+    // Four records and four markers.
+    producer.stable_until(8).await;
+    assert_eq!(producer.add_partition("t").await, ErrorCode::None);
+    assert_eq!(producer.produce(11, "stored", 1).await, ErrorCode::UnknownProducerId, "a copy");
     node.stop().await;
 }
 

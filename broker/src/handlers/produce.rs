@@ -13,6 +13,7 @@
 //!   (`first_writes`).
 //! - Refuses a batch whose records fail their topic's schema validation (`schema_checks`).
 //! - Refuses batches that were pipelined behind a refused one, where the log cannot (`refusals`).
+//! - Accepts sequence numbers that a client has taken back after a failed request (`reuse`).
 //! - Passes the batches for a mirrored topic on to its source (`forwarding`).
 //!
 //! A request goes through three steps. `admit` checks what needs no other party. Then each batch
@@ -28,6 +29,7 @@
 mod first_writes;
 mod forwarding;
 mod refusals;
+mod reuse;
 mod schema_checks;
 
 use std::sync::Arc;
@@ -48,7 +50,7 @@ use ottla_protocol::traffic::Traffic;
 use ottla_protocol::wire::Records;
 use tokio::time::Instant;
 
-use self::refusals::{Admission, Sequenced};
+use self::refusals::{REUSED, Sequenced};
 use super::Served;
 use super::shared::authorization::Operation;
 use super::shared::context::Context;
@@ -58,6 +60,8 @@ use crate::network::{Close, Reply};
 use crate::replication::partition::{
     ACKS_ALL, AppendRefused, AppendRequest, Appended, Partition, Route, Verification,
 };
+
+pub(crate) use self::reuse::TakenBack;
 
 /// The first version that identifies topics by ID.
 const TOPIC_IDS_FROM: i16 = 13;
@@ -218,15 +222,21 @@ fn act(
     mut response: ProduceResponse,
 ) -> Result<Reply, Close> {
     let acks = request.acks;
-    let mut uncommitted = Vec::new();
-    for Batch { place, partition, records, sequenced, route, verification, .. } in batches {
+    let (mut uncommitted, mut used) = (Vec::new(), Vec::new());
+    for Batch { place, partition, records, header, sequenced, route, verification } in batches {
+        let transactional = sequenced.filter(|_| header.is_transactional());
         let appended = match route {
-            Route::Append => match sequenced.map(|batch| batch.admission(&context, &partition)) {
-                Some(Admission::HeldBack(error)) => Err(error.into()),
-                admission => {
-                    let may_reuse_sequence = admission == Some(Admission::MayReuseSequence);
+            Route::Append => match sequenced.and_then(|it| it.held_back(&context, &partition)) {
+                Some(error) => Err(error.into()),
+                None => {
+                    let (taken_back, id) = (&context.parts.taken_back, context.connection.id);
+                    let may_reuse_sequence =
+                        transactional.is_some_and(|batch| taken_back.allows(batch, id));
                     let request = AppendRequest { records, acks, verification, may_reuse_sequence };
-                    append(&context, &partition, request)
+                    let appended = append(&context, &partition, request);
+                    let is_used = appended.as_ref().err().is_none_or(|it| it.code == REUSED);
+                    used.extend(transactional.filter(|_| is_used));
+                    appended
                 }
             },
             Route::Forward(_) => continue,
@@ -253,6 +263,7 @@ fn act(
             }
         }
     }
+    note_used(&context, used, &response);
     if acks == 0 {
         let Some(failed) = entries(&response).find(|entry| entry.error_code != 0) else {
             return Ok(Reply::None);
@@ -295,6 +306,19 @@ fn act(
         }
         context.answer().encode(with_endpoints(&context, response))
     })))
+}
+
+/// `batches` are the transactional ones whose sequence numbers the logs have now.
+fn note_used(context: &Context, batches: Vec<Sequenced>, response: &ProduceResponse) {
+    let is_final = |error: ErrorCode| error != ErrorCode::None && !error.is_retriable();
+    let has_failed = !batches.is_empty()
+        && entries(response).any(|entry| is_final(ErrorCode::from_code(entry.error_code)));
+    for batch in batches {
+        match has_failed {
+            true => context.parts.taken_back.note(batch, context.connection.id),
+            false => context.parts.taken_back.forget(batch),
+        }
+    }
 }
 
 fn append(

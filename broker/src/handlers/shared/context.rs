@@ -27,6 +27,7 @@ use crate::controller::admin::{AdminError, ClusterAdmin};
 use crate::controller::internal_topics::InternalTopic;
 use crate::controller::producer_ids::ProducerIds;
 use crate::groups::Groups;
+use crate::handlers::produce::TakenBack;
 use crate::metrics::Metrics;
 use crate::mirror::Mirrors;
 use crate::network::descriptors::Descriptors;
@@ -68,6 +69,7 @@ pub struct Parts {
     pub transactions: Transactions,
     /// Verifies the transactions of producers with their coordinators.
     pub verifier: Arc<Verifier>,
+    pub(crate) taken_back: TakenBack,
     /// What WriteTxnMarkers writes to.
     pub transaction_markers: LocalMarkers,
     pub share: Arc<Shares>,
@@ -166,6 +168,7 @@ impl Parts {
             producer_ids,
             fetch_sessions: FetchSessions::new(limits),
             searches: Arc::default(),
+            taken_back: TakenBack::default(),
             groups,
             transactions,
             verifier,

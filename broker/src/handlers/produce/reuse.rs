@@ -1,0 +1,54 @@
+//! Lets a transactional producer use sequence numbers again that it has taken back.
+//!
+//! KafkaJS takes back the numbers of all partitions of a request if one of them fails, and keeps
+//! its epoch. The log refuses numbers of an ended transaction, since the batch may be a late copy
+//! from it, so that client would be refused for ever. But after a failed request, a batch with the
+//! same first number is no late copy if it comes on the same connection, or on a newer one with
+//! other contents.
+
+use std::collections::BTreeMap;
+
+use parking_lot::Mutex;
+
+use super::refusals::Sequenced;
+
+/// The most batches that a broker remembers, at about 30 bytes each. A client whose entry is lost
+/// has one more transaction refused.
+const BATCHES_MAX: usize = 16_384;
+
+/// The transactional batches of failed requests, by [`Sequenced::stream`].
+#[derive(Default)]
+pub(crate) struct TakenBack(Mutex<BTreeMap<u64, Sent>>);
+
+struct Sent {
+    connection_id: u64,
+    base_sequence: i32,
+    crc: u32,
+}
+
+impl TakenBack {
+    /// Notes a batch of a request of which some part has failed.
+    pub(super) fn note(&self, batch: Sequenced, connection_id: u64) {
+        let Sequenced { stream, base_sequence, crc, .. } = batch;
+        let mut batches = self.0.lock();
+        if batches.len() >= BATCHES_MAX {
+            // The keys are hashes, so this is any entry, and not always a new one.
+            let next = batches.range(stream..).next().or_else(|| batches.first_key_value());
+            next.map(|(key, _)| *key).and_then(|key| batches.remove(&key));
+        }
+        batches.insert(stream, Sent { connection_id, base_sequence, crc });
+    }
+
+    pub(super) fn allows(&self, batch: Sequenced, connection_id: u64) -> bool {
+        self.0.lock().get(&batch.stream).is_some_and(|sent| {
+            let is_other = connection_id > sent.connection_id && batch.crc != sent.crc;
+            sent.base_sequence == batch.base_sequence
+                && (connection_id == sent.connection_id || is_other)
+        })
+    }
+
+    /// The producer has moved on in this partition.
+    pub(super) fn forget(&self, batch: Sequenced) {
+        self.0.lock().remove(&batch.stream);
+    }
+}
