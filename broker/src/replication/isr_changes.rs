@@ -79,7 +79,9 @@ impl IsrKeeper {
                         () = shutdown.stopped() => return,
                         () = self.leave_failed() => {}
                     }
-                    self.replicas.all()
+                    let all = self.replicas.all();
+                    all.iter().for_each(|partition| partition.share_compaction());
+                    all
                 }
                 () = self.replicas.candidates().added.notified() => {
                     self.replicas.candidates().take()

@@ -473,6 +473,11 @@ impl Partition {
     /// append from before a change of the topic's durability may still wait for the flush.
     fn flushed(&self) {
         self.advance();
+        self.signal_fetcher();
+    }
+
+    /// Makes a follower report its position, if that has changed.
+    fn signal_fetcher(&self) {
         let signal = self.flush_signal.lock().clone();
         if let Some(signal) = signal {
             signal();

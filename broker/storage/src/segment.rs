@@ -256,6 +256,11 @@ impl Segment {
         self.state.read().is_overdue(self.age_max_ms(config), now_ms)
     }
 
+    /// When this process has created or opened it, in wall time.
+    pub(crate) fn created_ms(&self) -> i64 {
+        self.state.read().created_ms
+    }
+
     fn age_max_ms(&self, config: &LogConfig) -> i64 {
         let age_max_ms = config.segment_age_max_ms();
         let jitter_max_ms = config.segment_jitter_ms.min(age_max_ms);

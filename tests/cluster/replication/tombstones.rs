@@ -20,6 +20,15 @@ const EAGER_COMPACTION: [(&str, &str); 5] = [
     ("log.cleaner.min.cleanable.ratio", "0"),
 ];
 
+async fn producer_for_new_topic(brokers: &Brokers) -> Producer {
+    let bootstrap = brokers.bootstrap();
+    let servers: Vec<&str> = bootstrap.split(',').collect();
+    let connect = async || Cluster::connect(&servers, ClusterOptions::default()).await.unwrap();
+    Admin::new(connect().await).create_topic(&NewTopic::new(TOPIC, 1, 2)).await.unwrap();
+    let options = ProducerOptions { acks: Acks::All, ..ProducerOptions::default() };
+    Producer::new(connect().await, options).unwrap()
+}
+
 async fn write(producer: &Producer, key: &[u8], value: Option<&[u8]>) {
     let (partition, key) = (Some(0), Some(key));
     let record = ProducerRecord { topic: TOPIC, partition, key, value, ..Default::default() };
@@ -53,12 +62,7 @@ fn has_key(brokers: &Brokers, id: i32) -> Option<bool> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_key_that_is_deleted_while_a_replica_is_away_is_deleted_there_too() {
     let mut brokers = Brokers::start(2, &EAGER_COMPACTION).await.unwrap();
-    let bootstrap = brokers.bootstrap();
-    let servers: Vec<&str> = bootstrap.split(',').collect();
-    let connect = async || Cluster::connect(&servers, ClusterOptions::default()).await.unwrap();
-    Admin::new(connect().await).create_topic(&NewTopic::new(TOPIC, 1, 2)).await.unwrap();
-    let options = ProducerOptions { acks: Acks::All, ..ProducerOptions::default() };
-    let producer = Producer::new(connect().await, options).unwrap();
+    let producer = producer_for_new_topic(&brokers).await;
     write(&producer, KEY, Some(b"value")).await;
     write_until(&producer, "2 has the value", || offsets(&brokers, 2).cleaned > 0).await;
 
@@ -73,6 +77,25 @@ async fn a_key_that_is_deleted_while_a_replica_is_away_is_deleted_there_too() {
     brokers.start_broker(2).await.unwrap();
     let is_gone = || [1, 2].iter().all(|id| has_key(&brokers, *id) == Some(false));
     write_until(&producer, "the value and the tombstone are gone everywhere", is_gone).await;
+    producer.close(TIMEOUT).await;
+    brokers.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deleted_key_leaves_every_replica_without_further_writes() {
+    let lag = [("log.cleaner.max.compaction.lag.ms", "100"), ("replica.lag.time.max.ms", "3000")];
+    let brokers = Brokers::start(2, &[&EAGER_COMPACTION[..], &lag].concat()).await.unwrap();
+    let producer = producer_for_new_topic(&brokers).await;
+    write(&producer, b"another", Some(b"value")).await;
+    write(&producer, KEY, Some(b"value")).await;
+    write(&producer, KEY, None).await;
+    let is_gone = |id| offsets(&brokers, id).cleaned == 3 && has_key(&brokers, id) == Some(false);
+    let gone = async {
+        while !(is_gone(1) && is_gone(2)) {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(TIMEOUT, gone).await.unwrap();
     producer.close(TIMEOUT).await;
     brokers.stop().await;
 }

@@ -2,9 +2,9 @@
 //! that missed one would keep a deleted or aborted record, and show it when it leads.
 //!
 //! Followers report how far their logs are compacted, and the leader answers with the minimum over
-//! all assigned replicas. Both travel with the fetches of new records, which precede each
-//! compaction. Nothing is stored: after a start or a change of roles, everything stays until all
-//! replicas have reported again.
+//! all assigned replicas. Both travel with the fetches of new records, and in rounds where
+//! tombstones must expire without any. Nothing is stored: after a start or a change of roles,
+//! everything stays until all replicas have reported again.
 
 use ottla_common::clock::wall_time_ms;
 use ottla_metadata::image::PartitionImage;
@@ -12,6 +12,7 @@ use ottla_storage::error::StorageError;
 use tracing::warn;
 
 use super::{FollowError, Partition, Role};
+use crate::replication::follower_session::FollowerUpdate;
 
 impl Partition {
     /// Tells the log what is known of the other replicas, after the role, the assignment or the log
@@ -27,6 +28,14 @@ impl Partition {
     pub(crate) fn cleaned_everywhere(&self) -> i64 {
         let offsets = self.log().offsets();
         offsets.cleaned.min(offsets.cleaned_elsewhere)
+    }
+
+    /// Lets the other replicas know how far logs are compacted, if that must not wait for a write.
+    pub(crate) fn share_compaction(&self) {
+        if self.log().config().max_compaction_lag_ms < i64::MAX {
+            self.signal_fetcher();
+            self.tell_followers(FollowerUpdate::MoreCommitted);
+        }
     }
 
     /// Takes [`Partition::cleaned_everywhere`] from the leader. Fails if the role has changed.

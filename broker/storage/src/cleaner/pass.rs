@@ -21,6 +21,7 @@ use super::selection::{
     Cleanable, LogView, MergeCandidate, MergeLimits, SegmentView, merge_counts,
 };
 use super::transactions::{BatchDecision, CleanedTransactions, Control};
+use crate::log::cleaning_state::KeptTombstones;
 use crate::log::producers::marker::find_marker;
 use crate::log::reader::aborted_entries;
 use crate::log::segments::segments_from;
@@ -84,7 +85,8 @@ pub(crate) fn view(log: &Log) -> Result<LogView, StorageError> {
         start_offset: log.log_start_offset(),
         last_stable_offset: log.last_stable_offset(),
         cleaned_offset,
-        tombstones_due_ms: wants_first.then(|| log.cleaning().tombstones_due_ms()),
+        tombstones_due_ms: wants_first
+            .then(|| log.cleaning().tombstones_due_ms(log.offsets().cleaned_elsewhere)),
     })
 }
 
@@ -112,7 +114,7 @@ pub(crate) fn clean(
         last_of_producer: last_of_producers(log)?,
         epoch_starts: epoch_starts(log),
         keys: KeyMap::new(0, config.load_percent, 0),
-        tombstones_due_ms: i64::MAX,
+        tombstones: KeptTombstones::NONE,
         done: Cleaned::default(),
     };
     match pass.run(cleanable, config) {
@@ -131,7 +133,9 @@ pub(crate) fn clean(
 /// The largest timestamp of a segment's first batch.
 fn first_ms(segment: &Segment) -> Option<i64> {
     let mut scan = BatchScan::new(segment.file(), 0, segment.size(), 0);
-    scan.next_batch().ok().flatten().map(|batch| batch.header.max_timestamp)
+    let first_ms = scan.next_batch().ok().flatten()?.header.max_timestamp;
+    // A timestamp in the future must not postpone compaction.
+    Some(first_ms.min(segment.created_ms()))
 }
 
 /// What must be kept of each producer that the log remembers: the batch with its last sequence
@@ -175,8 +179,7 @@ struct Pass<'a> {
     last_of_producer: BTreeMap<i64, LastOfProducer>,
     epoch_starts: BTreeSet<i64>,
     keys: KeyMap,
-    /// When the first of the tombstones and markers that this pass has kept may be removed.
-    tombstones_due_ms: i64,
+    tombstones: KeptTombstones,
     done: Cleaned,
 }
 
@@ -220,11 +223,10 @@ impl Pass<'_> {
             rest = others;
         }
         self.log.note_cleaned(end_offset, self.truncations);
-        // Tombstones that expire one after the other must not cost a pass each.
         let backoff_ms = i64::try_from(config.backoff_ms).unwrap_or(i64::MAX);
         let pause_ms = self.config.max_compaction_lag_ms.min(self.config.delete_retention_ms);
-        let earliest_ms = self.now_ms.saturating_add(pause_ms.max(backoff_ms));
-        self.log.cleaning().set_tombstones_due_ms(self.tombstones_due_ms.max(earliest_ms));
+        let next_pass_ms = self.now_ms.saturating_add(pause_ms.max(backoff_ms));
+        self.log.cleaning().set_tombstones(KeptTombstones { next_pass_ms, ..self.tombstones });
         Ok(self.done)
     }
 

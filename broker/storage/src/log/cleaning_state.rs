@@ -17,9 +17,23 @@ struct State {
     last_error: Option<String>,
     /// Monotonic time.
     paused_until_ms: u64,
-    /// When a pass can remove tombstones or markers, in wall time. 0 until the first pass, since
-    /// only a pass finds out.
-    tombstones_due_ms: i64,
+    tombstones: KeptTombstones,
+}
+
+/// The tombstones and markers that a pass has left, with wall times. Only a pass finds them, so the
+/// default says that one is due.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct KeptTombstones {
+    pub first_expiry_ms: i64,
+    /// The first that has expired, and waits for other replicas.
+    pub first_held_offset: i64,
+    /// Tombstones that expire one after the other must not cost a pass each.
+    pub next_pass_ms: i64,
+}
+
+impl KeptTombstones {
+    pub(crate) const NONE: Self =
+        Self { first_expiry_ms: i64::MAX, first_held_offset: i64::MAX, next_pass_ms: 0 };
 }
 
 impl CleaningState {
@@ -43,12 +57,15 @@ impl CleaningState {
         state.paused_until_ms = paused_until_ms.unwrap_or(state.paused_until_ms);
     }
 
-    pub(crate) fn tombstones_due_ms(&self) -> i64 {
-        self.state.lock().tombstones_due_ms
+    /// When a pass can remove tombstones or markers.
+    pub(crate) fn tombstones_due_ms(&self, cleaned_elsewhere: i64) -> i64 {
+        let kept = self.state.lock().tombstones;
+        let is_released = kept.first_held_offset < cleaned_elsewhere;
+        kept.next_pass_ms.max(if is_released { 0 } else { kept.first_expiry_ms })
     }
 
-    pub(crate) fn set_tombstones_due_ms(&self, due_ms: i64) {
-        self.state.lock().tombstones_due_ms = due_ms;
+    pub(crate) fn set_tombstones(&self, kept: KeptTombstones) {
+        self.state.lock().tombstones = kept;
     }
 
     /// Whether a pass is running. Retention deletes no segments during a pass.

@@ -34,7 +34,7 @@ pub struct SegmentState {
     first_timestamp: Option<i64>,
     /// Wall time at which the segment was created or opened. Rolling counts from it if the first
     /// batch has no timestamp.
-    created_ms: i64,
+    pub created_ms: i64,
     /// Bytes of batches since the last entry of the offset index.
     bytes_since_entry: u64,
 }
@@ -68,7 +68,8 @@ impl SegmentState {
     pub fn is_overdue(&self, age_max_ms: i64, now_ms: i64) -> bool {
         // Records with old timestamps would otherwise get a segment each.
         const OPEN_MIN_MS: i64 = 60_000;
-        let since_ms = self.first_timestamp.filter(|ms| *ms >= 0).unwrap_or(self.created_ms);
+        let first_ms = self.first_timestamp.filter(|ms| (0..self.created_ms).contains(ms));
+        let since_ms = first_ms.unwrap_or(self.created_ms);
         self.size > 0
             && now_ms.saturating_sub(since_ms) > age_max_ms
             && now_ms.saturating_sub(self.created_ms) > age_max_ms.min(OPEN_MIN_MS)

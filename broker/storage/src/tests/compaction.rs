@@ -754,3 +754,26 @@ fn a_log_without_writes_loses_a_deleted_value_and_then_its_tombstone() {
     assert_eq!(contents(&log), "b=1@1");
     assert!(clean_at(&log, i64::MAX - 1, 1 << 16).is_none(), "nothing is left to remove");
 }
+
+#[test]
+fn a_tombstone_that_waits_for_a_replica_costs_no_passes() {
+    let fixture = Fixture::new(LogConfig { max_compaction_lag_ms: 5000, ..compacted() });
+    let log = fixture.open();
+    log.set_cleaned_elsewhere(0);
+    let mut future = BatchBuilder::new(BatchOptions::default());
+    future.append(NOW_MS + 3_000_000, Some(b"b"), Some(b"1"), &[]).unwrap();
+    future.append(NOW_MS, Some(b"a"), None, &[]).unwrap();
+    append(&log, future.build().unwrap()).unwrap();
+    log.set_high_watermark(2);
+    assert!(log.roll_if_overdue(NOW_MS + 6000).unwrap(), "in spite of its timestamp");
+    let pass_at = |now_ms| {
+        let part = cleanable(&view(&log).unwrap(), &RULES, now_ms)?;
+        Some(pass::clean(&log, &part, &settings(1 << 16), now_ms, &|_| true).unwrap())
+    };
+    pass_at(NOW_MS + 6000).unwrap();
+    assert_eq!(pass_at(NOW_MS + 60_000).unwrap().kept_for_replicas, 1);
+    assert!(pass_at(NOW_MS + 600_000).is_none());
+    log.set_cleaned_elsewhere(2);
+    pass_at(NOW_MS + 600_000).unwrap();
+    assert_eq!(contents(&log), "b=1@0");
+}

@@ -258,6 +258,18 @@ fn truncation_takes_records_epochs_and_producers_back() {
 }
 
 #[test]
+fn the_active_segment_goes_when_all_its_records_are_before_the_start() {
+    let fixture = Fixture::new(LogConfig { retention_ms: -1, ..LogConfig::default() });
+    let log = fixture.open();
+    append(&log, plain(2, NOW_MS)).unwrap();
+    log.set_high_watermark(2);
+    log.move_start(2).unwrap();
+    log.write_start().unwrap();
+    log.delete_old_segments(NOW_MS).unwrap();
+    assert!(!fixture.path("00000000000000000000.log").exists());
+}
+
+#[test]
 fn retention_deletes_whole_segments_below_the_high_watermark() {
     let size = plain(1, 0).len();
     let config = LogConfig {

@@ -137,14 +137,12 @@ impl Pass<'_> {
                 }
             };
             if let Some((header, bytes)) = kept {
-                let due_ms = match (is_expired, may_expire) {
-                    (false, _) => header.delete_horizon_ms(),
-                    (true, false) => {
-                        Some(self.now_ms.saturating_add(self.config.delete_retention_ms))
-                    }
-                    (true, true) => None,
-                };
-                self.tombstones_due_ms = self.tombstones_due_ms.min(due_ms.unwrap_or(i64::MAX));
+                let kept = &mut self.tombstones;
+                if is_expired && !may_expire {
+                    kept.first_held_offset = kept.first_held_offset.min(header.last_offset());
+                } else if let Some(ms) = header.delete_horizon_ms().filter(|_| !is_expired) {
+                    kept.first_expiry_ms = kept.first_expiry_ms.min(ms);
+                }
                 self.spend(bytes.len() as u64)?;
                 writer.push(header, bytes)?;
             }

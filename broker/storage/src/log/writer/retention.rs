@@ -83,7 +83,7 @@ impl LogWriter {
             let too_much = limits.max_bytes.filter(is_too_much);
             bytes_left -= size;
             let age_ms = || now_ms.saturating_sub(segment.newest_ms());
-            reasons.push(if next.is_some() && end <= offsets.start {
+            reasons.push(if end <= offsets.start {
                 Reason::BeforeStart { log_start_offset: offsets.start }
             } else if let Some(retention_ms) = limits.max_age_ms.filter(|max| age_ms() > *max) {
                 Reason::Age { age_ms: age_ms(), retention_ms, high_watermark }
