@@ -1,11 +1,13 @@
 //! A source that loses or replaces records stops the copy, until an operator decides.
 
+use ottla_client::admin::NewPartitions;
 use ottla_client::producer::ProducerOptions;
 use ottla_common::cluster_tree::MirroredTopic;
 use ottla_common::coordination::client::{Client, ClientConfig};
 use ottla_common::kafka_client::ClientOptions;
 use ottla_common::mirror::StopReason;
 use ottla_common::mirror::requests::MirrorRequest;
+use ottla_common::types::TopicPartition;
 use ottla_protocol::ErrorCode;
 
 use super::pair::{
@@ -129,6 +131,25 @@ async fn a_copy_that_never_had_a_record_stops_at_a_gap_after_a_restart() {
     mirror.brokers.stop_broker(1).await.unwrap();
     source.write(0, 0..10).await;
     source.admin.delete_records(&[(partition(0), 9)]).await.remove(0).1.unwrap();
+    mirror.start_again(1).await;
+    assert_eq!(stop_reason(&mirror).await, StopReason::Gap { source_start_offset: 9 });
+    mirror.stop().await;
+    source.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_partition_that_was_added_and_trimmed_meanwhile_stops_at_its_gap() {
+    let (source, mut mirror) = pair(1, 1).await;
+    mirror.until_copied(&source, TOPIC).await;
+    mirror.brokers.stop_broker(1).await.unwrap();
+    let grown = [NewPartitions { topic: TOPIC.to_owned(), total: 2, assignments: None }];
+    source.admin.create_partitions(&grown, false).await.unwrap().remove(0).1.unwrap();
+    let producer = source.producer_with(ProducerOptions::default()).await;
+    for value in 0..10 {
+        send(&producer, 1, value).await.await.unwrap();
+    }
+    let added = TopicPartition::new(TOPIC, 1);
+    source.admin.delete_records(&[(added, 9)]).await.remove(0).1.unwrap();
     mirror.start_again(1).await;
     assert_eq!(stop_reason(&mirror).await, StopReason::Gap { source_start_offset: 9 });
     mirror.stop().await;

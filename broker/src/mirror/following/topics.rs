@@ -177,6 +177,14 @@ async fn grow(link: &Link, name: &str, at_source: &SourceTopics) -> Result<(), A
         return Ok(());
     }
     let total = i32::try_from(there.partitions.len()).unwrap_or(i32::MAX);
+    // They had no records when the copy of the topic began, so none may be skipped.
+    let added = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX)..total;
+    let note = |edit: &mut TopicEdit<'_>| {
+        if let Some(mirror) = edit.of(&link.name) {
+            mirror.began_empty.extend(added.clone());
+        }
+    };
+    link.local.edit_topics(&[name.into()], &note).await?;
     link.local.admin.create_partitions(topic, total, None, false).await.map(drop)
 }
 

@@ -244,6 +244,14 @@ fn print_losses(output: Output, topics: &[OpenedTopic]) -> anyhow::Result<()> {
         let deleted = count_of(deleted, "old offset");
         output.line(format_args!("Among them: {deleted} that the copy has deleted."))?;
     }
+    let gap = |it: &MirrorPartitionStatus| {
+        u64::try_from(it.source_start_offset?.saturating_sub(it.end_offset)).ok()
+    };
+    let gone = all().filter_map(|(_, it)| gap(it)).fold(0, u64::saturating_add);
+    if gone > 0 {
+        let gone = count_of(gone, "offset");
+        output.line(format_args!("Also missing: {gone} that the source has deleted uncopied."))?;
+    }
     if let Some(age_ms) = all().filter_map(|(_, it)| it.source_age_ms).max() {
         let age = duration_text(age_ms);
         output.line(format_args!(
