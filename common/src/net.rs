@@ -46,6 +46,11 @@ impl ListenerCounts {
     pub fn get(&self) -> ConnectionCounts {
         self.0.counts()
     }
+
+    /// See [`SharedLimits::recent_refusal`].
+    pub fn recent_refusal(&self) -> Option<String> {
+        self.0.recent_refusal()
+    }
 }
 
 /// The host of `host:port`; an IPv6 address without its brackets.

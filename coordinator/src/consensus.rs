@@ -315,6 +315,21 @@ impl Ensemble {
         self.status.is_stalled()
     }
 
+    /// Whether this member knows a leader and, if it is that itself, hears a majority.
+    pub(crate) fn is_led(&self) -> bool {
+        self.status.is_led()
+    }
+
+    /// Whether proposals get to a leader, so that they only wait for disks.
+    pub(crate) fn reaches_leader(&self) -> bool {
+        self.status.reaches_leader()
+    }
+
+    /// The members as `/zookeeper/config` lists them, but before that is committed or applied.
+    pub(crate) fn newest_config(&self) -> String {
+        config_node::config_text(&self.membership(), self.live.zxid())
+    }
+
     /// Completes with the reason when this member has failed. The member then stops by itself.
     pub async fn failed(&self) -> Arc<str> {
         let mut failure = self.status.failure.subscribe();

@@ -5,6 +5,7 @@
 mod admin;
 pub(crate) mod connections;
 pub(crate) mod four_letter;
+mod handshake_wait;
 pub(crate) mod http;
 pub(crate) mod kafka;
 mod native;

@@ -115,6 +115,27 @@ pub(crate) const HISTORY_SIZE_MAX: usize = 12 * 1024 * 1024;
 /// an election takes.
 pub(crate) const LEADERLESS_TIMEOUT_MS: u64 = 2_000;
 
+/// How long a proposal waits for the disks while there is a leader, in milliseconds. A commit takes
+/// up to three syncs.
+pub(crate) const COMMIT_TIMEOUT_MS: u64 = 60_000;
+
+/// A leader hands over when its flush takes this many times as long as another member's, and an
+/// election timeout more. An election and its first commit take as many.
+pub(crate) const HANDOVER_FLUSHES: u64 = 5;
+
+/// A single member writes its log on the driver's thread only while flushes take less than this, in
+/// microseconds. Pings wait meanwhile.
+pub(crate) const INLINE_FLUSH_MAX_MICROS: u64 = 50_000;
+
+/// How often a client whose hello waits for the disks hears so, in milliseconds.
+pub(crate) const HELLO_PROGRESS_MS: u64 = 100;
+
+/// Maximum number of pings of one connection that wait for the leader's confirmation.
+pub(crate) const PINGS_QUEUED_MAX: usize = 16;
+
+/// Maximum number of silent sessions that a leader passes on to the next: about 80 bytes each.
+pub(crate) const UNHEARD_SESSIONS_MAX: usize = 100_000;
+
 /// How long a committed entry may stay unapplied before a member gives up its clients, in
 /// milliseconds. Their view of the tree is that old, so a failover may take that much longer.
 pub(crate) const STALL_AFTER_MS: u64 = 3_000;
@@ -123,8 +144,8 @@ pub(crate) const STALL_AFTER_MS: u64 = 3_000;
 /// member is at most two flushes behind, and flushes vary.
 pub(crate) const STALL_COMMITS: u64 = 4;
 
-/// The lag at which a stalled member takes clients again, in milliseconds. Well below
-/// [`STALL_AFTER_MS`], so that it does not flap.
+/// The lag at which a stalled member takes clients again, in milliseconds, with half as many
+/// commits added. Well below [`STALL_AFTER_MS`], so that it does not flap.
 pub(crate) const STALL_ENDS_MS: u64 = 500;
 
 /// Maximum size of a request in ZooKeeper's protocol, in bytes: ZooKeeper's default for

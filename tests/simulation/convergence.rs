@@ -16,6 +16,12 @@ const CHECK_INTERVAL_US: u64 = 50_000;
 /// # Errors
 /// If the ensemble does not recover in time, or an invariant does not hold.
 pub(crate) fn check(world: &mut World) -> Check {
+    recover(world)?;
+    judge(world)
+}
+
+/// Ends the faults and waits for recovery.
+pub(crate) fn recover(world: &mut World) -> Check {
     world.end_faults();
     let until_us = world.now_us + world.plan.recovery_timeout_us;
     loop {
@@ -35,7 +41,7 @@ pub(crate) fn check(world: &mut World) -> Check {
             return Err(violation("liveness", missing));
         }
     }
-    judge(world)
+    Ok(())
 }
 
 /// The first reason why the ensemble has not recovered yet.

@@ -50,7 +50,10 @@ impl World {
             Some(0) => self.crash(id),
             Some(1) => self.crash_all(),
             Some(2) => self.partition(id),
-            Some(3) => self.pause(id),
+            Some(3) => {
+                let for_us = self.random.u64(10_000..2_500_000);
+                self.pause(id, for_us);
+            }
             Some(4) => self.break_disk(id),
             Some(5) => self.lose_data(id),
             Some(6) => {
@@ -75,7 +78,7 @@ impl World {
     }
 
     /// Kills a member and schedules its restart.
-    fn die(&mut self, id: u64, with_machine: bool, in_us: u64) {
+    pub(crate) fn die(&mut self, id: u64, with_machine: bool, in_us: u64) {
         if self.member(id).process.is_none() {
             return;
         }
@@ -166,8 +169,7 @@ impl World {
         self.schedule(in_us, Event::Heal);
     }
 
-    fn pause(&mut self, id: u64) {
-        let for_us = self.random.u64(10_000..2_500_000);
+    pub(crate) fn pause(&mut self, id: u64, for_us: u64) {
         let now_us = self.now_us;
         // A leader with such a clock believes in its lease after the pause.
         let stands_still = self.plan.has(Bug::LeaseOutlivesPause);
@@ -358,7 +360,7 @@ impl World {
         (conditions.lost, conditions.late) = (0, 0);
         for id in 1..=self.members.len() as u64 {
             let member = self.member(id);
-            member.slow = (1, 0);
+            (member.slow, member.sync_us) = ((1, 0), 0);
             member.full_until_us = 0;
             member.disk.set_full(false);
             if member.process.is_none() && member.run > 0 {

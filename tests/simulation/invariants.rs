@@ -34,7 +34,7 @@ pub type Id = u64;
 /// A violated invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// The name of its file in this folder, or `liveness`, `storage` or `panic`.
+    /// The name of its file in this folder, or `liveness`, `slowness`, `storage` or `panic`.
     pub invariant: &'static str,
     pub what: String,
 }

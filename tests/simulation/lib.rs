@@ -5,7 +5,8 @@
 //! that drift ([`clock`]), a [`network`] that drops, duplicates and delays messages, and
 //! [`clients`]. The machines run the product itself: raft, log and snapshots, tree, sessions,
 //! watches and the request queues. Only sockets, files, time and threads are simulated. First
-//! [`faults`] happen; then they end, and the ensemble must recover ([`convergence`]). The
+//! [`faults`] happen; then they end, and the ensemble must recover ([`convergence`]). In some runs
+//! it must then work through lasting [`slowness`]. The
 //! [`invariants`] have one file each; the [`oracle`] collects what they check.
 //!
 //! The same seed gives the same run, so a failed run is repeated to record its [`trace`].
@@ -28,6 +29,7 @@ pub mod oracle;
 pub mod plan;
 mod restored;
 pub mod run;
+mod slowness;
 pub mod trace;
 pub mod world;
 

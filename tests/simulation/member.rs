@@ -65,6 +65,8 @@ pub struct Member {
     pub held: VecDeque<Event>,
     /// Flushes take this many times as long, until a time of the world in microseconds.
     pub slow: (u64, u64),
+    /// What each sync takes in addition, in microseconds.
+    pub sync_us: u64,
     /// The disk is full until this time of the world, in microseconds.
     pub full_until_us: u64,
     /// The log as the simulator knows it.
@@ -124,6 +126,7 @@ impl Member {
             paused_until_us: 0,
             held: VecDeque::new(),
             slow: (1, 0),
+            sync_us: 0,
             full_until_us: 0,
             log_model: LogModel::default(),
             is_rotten: false,
@@ -245,7 +248,11 @@ impl Member {
 
     /// The duration of the next flush, in microseconds.
     pub fn flush_us(&mut self, plan: &Plan, now_us: u64) -> u64 {
-        let usual = 20 + self.random.u64(..=plan.flush_us);
+        let jobs = || self.process.iter().flat_map(|process| &process.disk_jobs);
+        // The hard state replaces a file, which takes a sync of it and one of its folder.
+        let syncs = 2 * u64::from(jobs().any(Job::stores_hard_state))
+            + u64::from(jobs().any(|job| !job.to_persist().is_empty()));
+        let usual = 20 + self.random.u64(..=plan.flush_us) + syncs * self.sync_us;
         let (factor, until_us) = self.slow;
         if now_us < until_us { usual.max(1_000) * factor } else { usual }
     }
@@ -329,7 +336,6 @@ impl Process {
 
     /// Ends expired sessions if this member leads.
     pub fn expire(&mut self) {
-        // Also restarts all session timeouts if the process was suspended.
         let now_ms = self.service.check_clock(self.last_tick_ms);
         self.last_tick_ms = now_ms;
         if self.is_expiring.replace(true) {

@@ -9,8 +9,8 @@ use parking_lot::Mutex;
 use crate::bugs::Bug;
 use crate::invariants::{Violation, violation};
 use crate::plan::{Plan, Size};
-use crate::restored;
 use crate::world::World;
+use crate::{restored, slowness};
 
 /// Counters of a run.
 #[derive(Clone, Copy, Debug, Default)]
@@ -63,6 +63,7 @@ fn play(world: &mut World) -> Result<(), Violation> {
     let played = catch_unwind(AssertUnwindSafe(|| {
         world.run_until(world.plan.faults_us)?;
         world.finish()?;
+        slowness::check(world)?;
         restored::check(world)
     }));
     played.unwrap_or_else(|panic| {

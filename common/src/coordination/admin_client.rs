@@ -75,6 +75,7 @@ impl AdminClient {
     async fn hello(&mut self, login: &CoordinatorLogin) -> Result<(), AdminError> {
         let mut bytes = BytesMut::from(&PREAMBLE[..]);
         let hello = ClientHello {
+            accepts_progress: false,
             version_min: 1,
             version_max: PROTOCOL_VERSION,
             client_name: "administrator".to_owned(),

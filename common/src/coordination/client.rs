@@ -37,6 +37,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::timeout_at;
 use tokio_util::sync::CancellationToken;
 
 use self::addresses::Addresses;
@@ -63,7 +64,7 @@ pub struct ClientConfig {
     pub node_acl: Option<NodeAcl>,
     /// Further credentials for each connection: scheme and credential.
     pub auth: Vec<(String, Vec<u8>)>,
-    /// The timeout for a request, including attempts to connect.
+    /// The timeout for a request, including attempts to connect. A slow member gets four times it.
     pub request_timeout: Duration,
 }
 
@@ -215,6 +216,9 @@ type FrameReceiver = mpsc::Receiver<ServerFrame>;
 
 /// The maximum number of requests that wait for the driver.
 const COMMANDS_QUEUED_MAX: usize = 1024;
+
+/// How often a request's timeout starts again while its session is confirmed.
+const TIMEOUT_EXTENSIONS_MAX: u32 = 3;
 
 impl Client {
     /// Starts a client, which connects in the background. The first request waits for that.
@@ -371,12 +375,23 @@ impl Client {
         let sent = Arc::new(AtomicBool::new(false));
         let command = Command::Request { request, reply, sent: sent.clone() };
         let deadline = tokio::time::Instant::now() + self.shared.request_timeout;
-        match tokio::time::timeout_at(deadline, self.shared.commands.send(command)).await {
+        match timeout_at(deadline, self.shared.commands.send(command)).await {
             Ok(Ok(())) => {}
             Ok(Err(_)) => return Err(CoordinationClientError::Closed),
             Err(_) => return Err(self.unreachable()),
         }
-        match tokio::time::timeout_at(deadline, &mut answer).await {
+        let (mut answered, mut extensions) = (timeout_at(deadline, &mut answer).await, 0);
+        // A member that confirms the session meanwhile only waits for disks.
+        while answered.is_err() && extensions < TIMEOUT_EXTENSIONS_MAX {
+            let timeout = self.shared.request_timeout;
+            let is_confirmed = self.lease().is_valid() && self.since_renewal() < timeout;
+            if !is_confirmed || !sent.load(Ordering::SeqCst) {
+                break;
+            }
+            extensions += 1;
+            answered = tokio::time::timeout(timeout, &mut answer).await;
+        }
+        match answered {
             Ok(Ok(result)) => result,
             Ok(Err(_)) => Err(CoordinationClientError::Closed),
             Err(_) => {

@@ -8,7 +8,8 @@
 //! [`ServerFrame`]s.
 //!
 //! A member guarantees to a session, like ZooKeeper:
-//! - Replies come in the order of the requests, and a read sees all earlier writes of the session.
+//! - Replies come in the order of the requests (but see [`ClientHello::accepts_progress`]), and a
+//!   read sees all earlier writes of the session.
 //! - The zxids that a session sees never decrease, even across members.
 //! - A watch event comes before any reply that shows the change.
 //! - All changes of one zxid come together: in one [`ServerFrame::Changes`] or, if they do not fit
@@ -58,6 +59,10 @@ pub struct ClientHello {
     /// members ignore it, so clients repeat it in an `Auth` request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub digest: Option<DigestCredential>,
+    /// The client can tell a slow member from a dead one by two signs: hellos that are
+    /// [pending](ServerHello::is_pending), and replies to pings that overtake other replies.
+    #[serde(default)]
+    pub accepts_progress: bool,
 }
 
 /// `user:password`, which proves an identity of the scheme `digest`.
@@ -97,6 +102,22 @@ pub struct ServerHello {
     pub member_id: MemberId,
     /// After an error the member closes the connection.
     pub session: Result<SessionGrant, CoordinationError>,
+    /// The session waits for disks. Nothing else in this hello counts, and another one follows.
+    #[serde(default)]
+    pub is_pending: bool,
+    /// With a refusal: the newest members that this one knows, as in `/zookeeper/config`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub members: Option<String>,
+}
+
+impl ServerHello {
+    pub fn new(
+        version: u16,
+        member_id: MemberId,
+        session: Result<SessionGrant, CoordinationError>,
+    ) -> Self {
+        Self { version, member_id, session, is_pending: false, members: None }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
@@ -13,6 +13,9 @@ use crate::log_throttle::LogThrottle;
 /// The interval between warnings about refused connections, since refused clients retry
 /// immediately.
 const REFUSALS_LOGGED_EVERY: Duration = Duration::from_secs(10);
+
+/// For how long `/health` names a refusal.
+const REFUSAL_SHOWN_FOR: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ConnectionLimits {
@@ -75,6 +78,7 @@ struct Counted {
     overrides: BTreeMap<IpAddr, usize>,
     counts: ConnectionCounts,
     open_per_ip: HashMap<IpAddr, usize>,
+    last_refusal: Option<(Instant, Refusal)>,
 }
 
 #[derive(Debug)]
@@ -95,6 +99,7 @@ impl SharedLimits {
             overrides: BTreeMap::new(),
             counts: ConnectionCounts::default(),
             open_per_ip: HashMap::new(),
+            last_refusal: None,
         });
         let refusals = LogThrottle::new(REFUSALS_LOGGED_EVERY);
         Self(Arc::new(Shared { counted, keys, refusals }))
@@ -112,6 +117,13 @@ impl SharedLimits {
         self.0.counted.lock().counts
     }
 
+    /// A sentence for `/health`, if a connection was refused lately.
+    pub fn recent_refusal(&self) -> Option<String> {
+        let (at, Refusal { reason, key, limit }) = self.0.counted.lock().last_refusal?;
+        (at.elapsed() < REFUSAL_SHOWN_FOR)
+            .then(|| format!("connections are being refused: {reason} ({limit}, by {key})"))
+    }
+
     /// Counts a connection, or logs the limit that refuses it.
     pub fn place_for(&self, peer: SocketAddr) -> Option<ConnectionPermit> {
         self.admit(peer.ip()).map_err(|refusal| self.log_refusal(peer, refusal)).ok()
@@ -126,6 +138,7 @@ impl SharedLimits {
         let open_from_ip = counted.open_per_ip.get(&ip).copied().unwrap_or(0);
         if let Some(refusal) = counted.refusal(ip, open_from_ip, &self.0.keys) {
             counted.counts.refused += 1;
+            counted.last_refusal = Some((Instant::now(), refusal));
             return Err(refusal);
         }
         counted.counts.open += 1;

@@ -3,7 +3,7 @@
 //! nor network delays a heartbeat.
 //!
 //! The exception is a single-member ensemble, where only the disk can cause a delay. There the
-//! driver writes the log itself, which saves each proposal a thread switch.
+//! driver writes the log itself while the disk is quick, which saves each proposal a thread switch.
 //!
 //! The driver works in *rounds*: it takes all events from its mailbox, handles them, carries out
 //! the effects and flushes the network. `event_loop.rs` decides on which thread.
@@ -26,7 +26,7 @@ use super::proposal_queue::ProposalQueue;
 use super::raft::{EntryId, Membership, MessageKind};
 use super::shared_worker::Worker;
 use super::snapshot_files::SnapshotThread;
-use crate::limits::APPLY_BACKLOG_MAX;
+use crate::limits::{APPLY_BACKLOG_MAX, INLINE_FLUSH_MAX_MICROS};
 use crate::storage::commit_mark::CommitMark;
 
 /// How often a new ensemble logs which voters it is still waiting for.
@@ -259,7 +259,8 @@ impl Driver {
         if let (Some(network), Some(hard_state)) = (&self.network, &persist.hard_state) {
             network.set_cluster_id(hard_state.cluster_id);
         }
-        let writer = if self.is_alone { self.log.if_idle() } else { None };
+        let is_quick = self.status.last_flush_micros() < INLINE_FLUSH_MAX_MICROS;
+        let writer = if self.is_alone && is_quick { self.log.if_idle() } else { None };
         let Some(writer) = writer else {
             self.log.persist(persist);
             return Ok(());

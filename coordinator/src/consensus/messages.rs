@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::raft::{ChangeRefused, MembershipChange, Message, TransferRefused};
 use crate::sessions::expiry::SessionConnection;
+use crate::sessions::tracker::Unheard;
 
 /// A message between two members. Senders retry lost ones.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -80,6 +81,9 @@ pub struct Touch {
     pub sessions: Vec<SessionId>,
     /// Connections that their clients have left.
     pub disconnected: Vec<SessionConnection>,
+    /// From the previous leader, in a report of its own. A field, because older members ignore it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unheard: Option<Unheard>,
 }
 
 /// A request that only the leader can carry out.

@@ -212,7 +212,10 @@ impl peers::WireMessage for PeerMessage {
             Self::Forward(forward) => {
                 forward.payloads.iter().map(|payload| HEAD + payload.len()).sum()
             }
-            Self::Touch(touch) => 8 * touch.sessions.len() + 16 * touch.disconnected.len(),
+            Self::Touch(touch) => {
+                let unheard = touch.unheard.as_ref().map_or(0, |it| it.sessions.len());
+                8 * touch.sessions.len() + 16 * touch.disconnected.len() + 80 * unheard
+            }
             _ => 0,
         }
     }

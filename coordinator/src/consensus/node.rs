@@ -37,8 +37,9 @@ use super::raft::{
     ChunkReceived, ChunkWanted, Entry, EntryId, Fork, HardState, Membership, Raft, RaftConfig,
     RaftStatus, Restored, RoleChange, SnapshotMeta,
 };
+use crate::limits::{COMMIT_TIMEOUT_MS, HANDOVER_FLUSHES};
 use crate::sessions::expiry::SessionConnection;
-use crate::sessions::tracker::SessionTracker;
+use crate::sessions::tracker::{SessionTracker, Unheard};
 
 #[derive(Clone, Debug)]
 pub struct NodeConfig {
@@ -176,6 +177,14 @@ pub struct Persist {
     pub entries: Vec<Entry>,
 }
 
+#[derive(Debug)]
+struct Flush {
+    since_ms: u64,
+    last_index: u64,
+    /// On the leader: after how long another member had these entries on disk.
+    others_ms: Option<u64>,
+}
+
 /// A member. See the module documentation.
 #[derive(Debug)]
 pub struct RaftNode {
@@ -205,10 +214,12 @@ pub struct RaftNode {
     orders: BTreeMap<u64, u64>,
     /// Messages that wait until the persist with this number is durable.
     to_send: BTreeMap<u64, Vec<(MemberId, PeerMessage)>>,
-    /// The persists in flight, and when each began.
-    under_way: BTreeMap<u64, u64>,
-    /// On the leader: since when another member has more on disk.
-    outrun_since_ms: Option<u64>,
+    /// The persists in flight.
+    under_way: BTreeMap<u64, Flush>,
+    /// When this member last knew a leader that takes its proposals.
+    led_at_ms: u64,
+    /// The sessions that were silent throughout this member's last leadership.
+    unheard: Option<Unheard>,
     /// Whether a completely received snapshot is about to replace the log.
     is_installing: bool,
     /// As last announced by `NodeEffect::Members`.
@@ -237,7 +248,7 @@ impl RaftNode {
             term,
             leader_id: None,
             is_established: false,
-            own: OwnProposals::new(member_id, run, request_timeout_ms, retry_ms),
+            own: OwnProposals::new(member_id, run, retry_ms),
             forwarded: ForwardedProposals::default(),
             touches: Touches::new(run, config.touch_interval_ms, retry_ms, request_timeout_ms),
             barriers: Barriers::new(run, retry_ms, request_timeout_ms),
@@ -248,7 +259,8 @@ impl RaftNode {
             orders: BTreeMap::new(),
             to_send: BTreeMap::new(),
             under_way: BTreeMap::new(),
-            outrun_since_ms: None,
+            led_at_ms: now.monotonic_ms,
+            unheard: None,
             is_installing: false,
             effects: vec![NodeEffect::Members(membership.clone())],
             membership,
@@ -293,6 +305,17 @@ impl RaftNode {
         (self.leader_id == Some(self.member_id())).then_some(self.term)
     }
 
+    /// Whether there is a leader. With slow disks, one that is cut off keeps its role for a while,
+    /// during which the others may elect another and end sessions.
+    pub(crate) fn is_led(&self) -> bool {
+        self.leader_id.is_some() && !self.raft.is_cut_off(0)
+    }
+
+    /// Whether proposals get to a leader, so that they only wait for disks.
+    pub(crate) fn reaches_leader(&self, now_ms: u64) -> bool {
+        self.is_led() && !self.own.is_unacknowledged(self.term, now_ms)
+    }
+
     /// Whether this member holds the leader's lease: no other member can be the leader now.
     pub fn holds_lease(&self, now: Now) -> bool {
         self.raft.holds_lease(now.monotonic_ms)
@@ -305,7 +328,7 @@ impl RaftNode {
             Input::Tick => self.tick(now_ms),
             Input::Propose(proposed) => self.own.add(proposed, now_ms),
             Input::Barriers(ids) => self.barriers.add(ids, now_ms),
-            Input::Touch { sessions, disconnected } => self.touches.add(sessions, disconnected),
+            Input::Touch { sessions, disconnected } => self.touch(sessions, disconnected, now_ms),
             Input::Confirm(confirms) => self.touches.confirm(confirms, now_ms),
             Input::Order(id, order) => self.order(id, order, now_ms),
             Input::Peer(from, message) => self.peer(from, message, now),
@@ -336,16 +359,9 @@ impl RaftNode {
 
     fn tick(&mut self, now_ms: u64) {
         self.raft.tick(now_ms);
-        let election_timeout_ms = self.config.raft.election_timeout_ms;
-        let oldest = self.under_way.first_key_value().map(|(_, since_ms)| *since_ms);
-        self.outrun_since_ms =
-            self.raft.is_outrun().then(|| self.outrun_since_ms.unwrap_or(now_ms));
-        let is_long_ago = |at: Option<u64>| at.is_some_and(|at| now_ms > at + election_timeout_ms);
-        // Hands leadership to another member, unless their disks are just as slow.
-        if is_long_ago(oldest) && is_long_ago(self.outrun_since_ms) {
-            self.raft.disk_stalled(now_ms);
-        }
-        self.own.expire(now_ms);
+        self.session_tracker.tick(now_ms);
+        self.check_disk(now_ms);
+        self.expire_proposals(now_ms);
         self.touches.expire(now_ms);
         self.barriers.expire(now_ms);
         self.expire_orders(now_ms);
@@ -353,6 +369,50 @@ impl RaftNode {
             let again = self.own.take_to_forward_again(self.term, now_ms, false);
             self.send_all(leader_id, again);
         }
+    }
+
+    fn touch(
+        &mut self,
+        sessions: impl IntoIterator<Item = SessionId>,
+        mut disconnected: Vec<SessionConnection>,
+        now_ms: u64,
+    ) {
+        // A client that leaves because its ping got no answer has not died.
+        if !disconnected.is_empty() && !self.is_led() {
+            let waiting = self.touches.unconfirmed();
+            let have_failed = now_ms >= self.led_at_ms + self.config.request_timeout_ms;
+            disconnected.retain(|left| !have_failed && !waiting.contains(&left.session_id));
+        }
+        self.touches.add(sessions, disconnected);
+    }
+
+    /// Hands leadership over if the others flush much faster. An election on their disks takes
+    /// several of their flushes, so it is not worth it for less.
+    fn check_disk(&mut self, now_ms: u64) {
+        let Some(outrun_to) = self.raft.outrun_to() else { return };
+        let mut is_stalled = false;
+        for flush in self.under_way.values_mut().filter(|flush| flush.last_index <= outrun_to) {
+            let took_ms = now_ms.saturating_sub(flush.since_ms);
+            let others_ms = *flush.others_ms.get_or_insert(took_ms);
+            is_stalled |=
+                took_ms > self.config.raft.election_timeout_ms + HANDOVER_FLUSHES * others_ms;
+        }
+        if is_stalled {
+            self.raft.disk_stalled(now_ms);
+        }
+    }
+
+    /// `request_timeout_ms` limits the wait for a leader. With one, disks may take much longer.
+    fn expire_proposals(&mut self, now_ms: u64) {
+        if self.reaches_leader(now_ms) {
+            self.led_at_ms = now_ms;
+        }
+        let timeout_ms = self.config.request_timeout_ms;
+        let is_leaderless = now_ms >= self.led_at_ms + timeout_ms;
+        self.own.expire(
+            now_ms,
+            if is_leaderless { timeout_ms } else { timeout_ms.max(COMMIT_TIMEOUT_MS) },
+        );
     }
 
     /// If the connection is to the leader, repeats all that may have been lost with the old one.

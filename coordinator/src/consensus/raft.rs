@@ -33,8 +33,8 @@
 //! 8. Publish `role`. Proposals that are not applied when the leader changes may still be applied
 //!    later, or never.
 //! 9. Call [`Raft::compact`] when a snapshot of this member is durable, [`Raft::peer_unreachable`]
-//!    when a connection is lost, and [`Raft::disk_stalled`] when a flush takes longer than the
-//!    election timeout.
+//!    when a connection is lost, and [`Raft::disk_stalled`] when a flush takes much longer
+//!    than those of the others.
 //! 10. Take `now_ms` from a monotonic clock that keeps running while the process is suspended. Pass
 //!     the time of the call to [`Raft::holds_lease`] and [`Raft::request_read`].
 //! 11. At a `fork`, stop for good and leave the disk unchanged.
@@ -48,7 +48,7 @@
 //! | `formation.rs` | members with empty folders: a new ensemble, or lost data |
 //! | `replication.rs` | replicating and committing entries |
 //! | `progress.rs`, `log.rs`, `quorum.rs` | the leader's view of a follower; the log; majorities |
-//! | `persistence.rs` | writes in flight to the disk |
+//! | `persistence.rs`, `sync_time.rs` | writes in flight to the disk; how long they take |
 //! | `heartbeat.rs` | heartbeats, the leader's lease, the quorum check |
 //! | `read_index.rs` | linearizable reads |
 //! | `transfer.rs` | leadership transfer |
@@ -71,6 +71,7 @@ mod readmission;
 mod replication;
 pub mod seeded_bugs;
 mod snapshot;
+mod sync_time;
 #[cfg(test)]
 mod tests;
 mod transfer;
@@ -82,7 +83,7 @@ use bytes::Bytes;
 pub use message::{Message, MessageKind};
 use ottla_common::types::{MemberId, Uuid};
 
-use self::election::{Campaign, ElectionTimer};
+use self::election::{ElectionTimer, PreVote, Votes};
 use self::fork::StartupCheck;
 use self::formation::Formation;
 use self::heartbeat::HeartbeatStamp;
@@ -92,6 +93,7 @@ use self::persistence::Persistence;
 use self::progress::Progress;
 use self::read_index::PendingReads;
 use self::snapshot::Receiving;
+use self::sync_time::SyncTime;
 use self::transfer::Transfer;
 pub use crate::storage::hard_state::{HardState, Standing};
 pub use crate::storage::leader_history::EntryId;
@@ -108,8 +110,11 @@ pub struct Raft {
     config: RaftConfig,
     hard: HardState,
     leader_id: Option<MemberId>,
-    /// Present while this member asks for votes or pre-votes.
-    campaign: Option<Campaign>,
+    /// Present while this member asks for pre-votes.
+    pre_vote: Option<PreVote>,
+    /// Present while this member may still be elected in this term. It outlasts the election
+    /// timeout, because a voter with a slow disk answers late.
+    candidacy: Option<Votes>,
     /// Present while this member is the leader.
     leading: Option<Leading>,
     election_timer: ElectionTimer,
@@ -118,6 +123,7 @@ pub struct Raft {
     log: Log,
     memberships: Memberships,
     persistence: Persistence,
+    sync_time: SyncTime,
     /// The log matches that of this term's leader up to this index.
     verified: u64,
     /// The highest commit index that a leader has announced. It may be beyond this member's log.
@@ -142,7 +148,13 @@ struct Leading {
     /// The first index of this leader's term. Once that entry is committed, this member knows the
     /// full commit index.
     first_index: u64,
+    /// The term of the entry before it.
+    previous_term: u64,
     elected_ms: u64,
+    /// The entry whose commit is being timed, and when it was appended.
+    timed_entry: Option<(u64, u64)>,
+    /// It follows the disks of the others too.
+    commit_time: SyncTime,
     /// The number of the newest round of heartbeats.
     round: u64,
     /// Whether to send a round of heartbeats immediately.
@@ -182,7 +194,8 @@ impl Raft {
             config,
             hard: hard_state,
             leader_id: None,
-            campaign: None,
+            pre_vote: None,
+            candidacy: None,
             leading: None,
             election_timer: ElectionTimer::default(),
             formation: Formation::new(now_ms),
@@ -191,6 +204,7 @@ impl Raft {
             log,
             memberships,
             persistence: Persistence::new(hard_state),
+            sync_time: SyncTime::default(),
             receiving: None,
             now_ms,
             random: fastrand::Rng::with_seed(seed),
@@ -380,7 +394,7 @@ impl Raft {
             (self.hard.term, self.hard.vote) = (term, None);
             self.election_timer.heard_round = 0;
         }
-        self.campaign = None;
+        self.end_campaign();
         self.leader_id = None;
         // Only committed entries are sure to match the next leader's.
         self.verified = self.log.commit();
@@ -396,7 +410,7 @@ impl Raft {
         if self.leading.is_some() {
             return false;
         }
-        self.campaign = None;
+        self.end_campaign();
         if self.leader_id != Some(from) {
             self.leader_id = Some(from);
             self.verified = self.log.commit();
@@ -446,7 +460,8 @@ impl Raft {
         if ready == Ready::default() {
             return None;
         }
-        ready.number = self.persistence.number(persists.then(|| self.log.last_index()));
+        ready.number =
+            self.persistence.number(persists.then(|| self.log.last_index()), self.now_ms);
         Some(ready)
     }
 
@@ -499,12 +514,17 @@ impl Raft {
         self.announced_commit.max(self.log.commit())
     }
 
+    /// On the leader: the last term before its own in which anything can have been committed.
+    pub(crate) fn previous_term(&self) -> Option<u64> {
+        self.leading.as_ref().map(|leading| leading.previous_term)
+    }
+
     pub fn status(&self) -> RaftStatus {
-        let role = match (&self.leading, &self.campaign) {
-            (Some(_), _) => Role::Leader,
-            (None, Some(campaign)) if campaign.is_real() => Role::Candidate,
-            (None, Some(_)) => Role::PreCandidate,
-            (None, None) => Role::Follower,
+        let role = match (&self.leading, &self.pre_vote, &self.candidacy) {
+            (Some(_), ..) => Role::Leader,
+            (None, Some(_), _) => Role::PreCandidate,
+            (None, None, Some(_)) => Role::Candidate,
+            (None, None, None) => Role::Follower,
         };
         let progress = self.leading.iter().flat_map(|leading| &leading.progress);
         let progress = progress.map(|(id, progress)| ProgressStatus {

@@ -71,7 +71,7 @@ impl StallDetector {
         }
         let lag_ms = self.unapplied.advance(positions.applied_index, committed, now_ms);
         let lag_max_ms = match self.is_stalled {
-            true => STALL_ENDS_MS,
+            true => STALL_ENDS_MS + STALL_COMMITS / 2 * self.slowest_commit_ms,
             false => STALL_AFTER_MS + STALL_COMMITS * self.slowest_commit_ms,
         };
         // A leader with a bad disk hands over first. So one member always takes clients.

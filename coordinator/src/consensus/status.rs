@@ -36,6 +36,8 @@ pub struct SharedStatus {
     raft: Mutex<Option<RaftStatus>>,
     stall_detector: Mutex<StallDetector>,
     is_stalled: AtomicBool,
+    is_led: AtomicBool,
+    reaches_leader: AtomicBool,
     /// The reason why the member failed, once it has.
     pub(super) failure: watch::Sender<Option<Arc<str>>>,
     pub(super) first_index: AtomicU64,
@@ -120,6 +122,20 @@ impl SharedStatus {
         });
         let is_stalled = positions.is_some_and(|at| self.stall_detector.lock().observe(at, now_ms));
         self.is_stalled.store(is_stalled, Ordering::Relaxed);
+        self.is_led.store(node.is_led(), Ordering::Relaxed);
+        self.reaches_leader.store(node.reaches_leader(now_ms), Ordering::Relaxed);
+    }
+
+    pub(super) fn is_led(&self) -> bool {
+        self.is_led.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn reaches_leader(&self) -> bool {
+        self.reaches_leader.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn last_flush_micros(&self) -> u64 {
+        self.flush_micros_last.load(Ordering::Relaxed)
     }
 
     pub(super) fn is_stalled(&self) -> bool {

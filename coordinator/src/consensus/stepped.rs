@@ -185,6 +185,10 @@ impl Job {
         }
     }
 
+    pub fn stores_hard_state(&self) -> bool {
+        matches!(&self.0, Kind::Log(LogJob::Persist(persist)) if persist.hard_state.is_some())
+    }
+
     /// The entries that this job applies.
     pub fn to_apply(&self) -> &[Entry] {
         match &self.0 {

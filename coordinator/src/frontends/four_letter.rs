@@ -7,6 +7,7 @@ pub(crate) mod figures;
 mod monitor;
 mod report;
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -91,6 +92,11 @@ impl FourLetterWords {
     /// Adds the counters of another client port.
     pub(crate) fn add_listener(&self, counts: ListenerCounts) {
         self.listeners.lock().push(counts);
+    }
+
+    /// A sentence for each limit of the client ports that has refused connections lately.
+    pub(crate) fn refusals(&self) -> BTreeSet<String> {
+        self.listeners.lock().iter().filter_map(ListenerCounts::recent_refusal).collect()
     }
 
     /// Answers the word at the start of a connection, and closes the connection.

@@ -36,7 +36,8 @@ impl Pages for MemberPages {
         let options = self.front_ends.service().options();
         let (problems, open) = (options.metrics.problems.sentences(), &options.protected_mode);
         let audit = options.login_log.audit_problem();
-        self.disk.warning().into_iter().chain(problems).chain(audit).chain(open.warning()).collect()
+        let troubles = self.disk.warning().into_iter().chain(self.front_ends.words().refusals());
+        troubles.chain(problems).chain(audit).chain(open.warning()).collect()
     }
 
     fn readiness(&self) -> BoxFuture<'_, Result<(), String>> {

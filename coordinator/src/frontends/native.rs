@@ -5,6 +5,7 @@
 //! requests in flight; it answers them (the [`SessionQueue`]); and it sends what is in the outbox.
 //! The outbox is the connection's queue of replies and events; closing it ends the connection.
 
+use std::convert::Infallible;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -19,15 +20,15 @@ use ottla_common::coordination::protocol::{
     SessionRequest, SnapshotNode,
 };
 use ottla_common::shutdown::Shutdown;
-use ottla_common::types::SessionId;
+use ottla_common::types::{SessionId, Zxid};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::{Semaphore, mpsc};
 
 use super::unknown_request::UnknownRequest;
-use super::{Arrival, StreamReader, StreamWriter, admin};
+use super::{Arrival, StreamReader, StreamWriter, admin, handshake_wait};
 use crate::limits::{
-    CLOSE_DEADLINE_MS, HELLO_DEADLINE_MS, HELLO_SIZE_MAX, READER_STALL_MS,
-    REQUEST_BYTES_IN_FLIGHT_MAX, REQUESTS_IN_FLIGHT_MAX,
+    CLOSE_DEADLINE_MS, HELLO_DEADLINE_MS, HELLO_PROGRESS_MS, HELLO_SIZE_MAX, PINGS_QUEUED_MAX,
+    READER_STALL_MS, REQUEST_BYTES_IN_FLIGHT_MAX, REQUESTS_IN_FLIGHT_MAX,
 };
 use crate::requests::{
     Administrator, ClientRequest, Granted, Opening, Service, SessionQueue, Submission,
@@ -52,6 +53,8 @@ struct Requests {
     read: BytesMut,
     /// Whether there was any request: then the client uses this connection, and no earlier one.
     has_any: Arc<AtomicBool>,
+    /// See [`ClientHello::accepts_progress`].
+    accepts_progress: bool,
 }
 
 /// Serves a connection from its hello on.
@@ -60,7 +63,8 @@ pub(crate) async fn serve(arrival: Arrival, service: Arc<Service>, shutdown: Shu
     let _ = read.split_to(PREAMBLE.len());
     let (stream, mut sink) = stream.into_split();
     let has_spoken = Arc::new(AtomicBool::new(false));
-    let mut requests = Requests { stream, peer, read, has_any: Arc::clone(&has_spoken) };
+    let mut requests =
+        Requests { stream, peer, read, has_any: Arc::clone(&has_spoken), accepts_progress: false };
     let deadline = Duration::from_millis(HELLO_DEADLINE_MS);
     let hello = tokio::select! {
         hello = tokio::time::timeout(deadline, requests.hello()) => hello,
@@ -72,6 +76,7 @@ pub(crate) async fn serve(arrival: Arrival, service: Arc<Service>, shutdown: Shu
         Ok(Err(error)) => return tracing::info!(%peer, %error, "connection closed: bad hello"),
         Err(_) => return tracing::debug!(%peer, "connection closed: no hello"),
     };
+    requests.accepts_progress = hello.accepts_progress;
     let digest = hello.digest.as_ref().map(|digest| digest.0.as_bytes());
     let prove = |digest| service.prove_digest(digest, peer.ip(), must_log_in);
     let digests = digest.map(prove).unwrap_or_default();
@@ -106,7 +111,11 @@ pub(crate) async fn serve(arrival: Arrival, service: Arc<Service>, shutdown: Shu
             must_authenticate: !has_logged_in && service.requires_authentication(peer.ip()),
             kind: ConnectionKind::Native,
         };
-        service.open_session(opening, outbox.clone()).await
+        tokio::select! {
+            opened = handshake_wait::open_session(&service, opening, outbox.clone()) => opened,
+            () = requests.until_closed(), if hello.accepts_progress => return,
+            () = report_progress(&mut sink, &service), if hello.accepts_progress => return,
+        }
     };
     let (session, session_queue) = match session {
         Ok(Granted { grant, session_queue }) => {
@@ -118,7 +127,10 @@ pub(crate) async fn serve(arrival: Arrival, service: Arc<Service>, shutdown: Shu
             (Err(error), None)
         }
     };
-    let sent = send(&mut sink, &ServerHello { version, member_id, session }).await;
+    // A stalled member may be the last one that the client knows.
+    let members = session.is_err().then(|| service.ensemble().newest_config());
+    let hello = ServerHello { members, ..ServerHello::new(version, member_id, session) };
+    let sent = send(&mut sink, &hello).await;
     let Some(session_queue) = session_queue else { return };
     let session_id = session_queue.session_id();
     let connection_id = session_queue.connection_id();
@@ -139,6 +151,37 @@ pub(crate) async fn serve(arrival: Arrival, service: Arc<Service>, shutdown: Shu
     );
 }
 
+/// Tells the client again and again that its hello only waits for disks. Ends if that fails.
+async fn report_progress(sink: &mut StreamWriter, service: &Service) {
+    let unanswered = Err(CoordinationError::Unavailable);
+    let hello = ServerHello::new(PROTOCOL_VERSION, service.member_id(), unanswered);
+    let hello = ServerHello { is_pending: true, ..hello };
+    loop {
+        tokio::time::sleep(Duration::from_millis(HELLO_PROGRESS_MS)).await;
+        if service.ensemble().reaches_leader() && send(sink, &hello).await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Answers pings apart from the other requests, so that none waits for the disk behind a write.
+async fn confirm_pings(
+    mut pings: mpsc::Receiver<u64>,
+    service: &Service,
+    outbox: &Outbox,
+    session_id: SessionId,
+) -> Infallible {
+    while let Some(xid) = pings.recv().await
+        && outbox.room().await
+    {
+        let lives = service.ensemble().confirm_touch(session_id).await;
+        let result = lives.then_some(Answer::Done).ok_or(CoordinationError::Unavailable);
+        // It shows no state, so it needs no place among replies and events.
+        outbox.put(Outgoing::Reply { xid, zxid: Zxid(0), result });
+    }
+    std::future::pending().await
+}
+
 /// Answers the hello of a client that has not logged in.
 async fn refuse_stranger(
     mut sink: StreamWriter,
@@ -157,7 +200,7 @@ async fn refuse_stranger(
         );
     }
     let (version, member_id) = (PROTOCOL_VERSION, service.member_id());
-    let hello = ServerHello { version, member_id, session: Err(error) };
+    let hello = ServerHello::new(version, member_id, Err(error));
     let deadline = Duration::from_millis(CLOSE_DEADLINE_MS);
     // The connection is closed whether or not the client gets the reason.
     let _ = tokio::time::timeout(deadline, send(&mut sink, &hello)).await;
@@ -180,7 +223,7 @@ async fn serve_administrator(
         zxid: service.live().zxid(),
     };
     let (version, member_id) = (PROTOCOL_VERSION, service.member_id());
-    let hello = ServerHello { version, member_id, session: Ok(grant) };
+    let hello = ServerHello::new(version, member_id, Ok(grant));
     let serving = async {
         send(&mut sink, &hello).await?;
         admin::serve(stream, sink, read, service, administrator).await
@@ -233,6 +276,7 @@ async fn serve_requests(
 ) -> DisconnectReason {
     let (peer, session_id) = (requests.peer, session_queue.session_id());
     let (submit, submitted) = mpsc::channel(REQUESTS_IN_FLIGHT_MAX);
+    let (ping, pings) = mpsc::channel(PINGS_QUEUED_MAX);
     // If the client disconnects, its earlier requests are still carried out.
     let reading = async {
         tokio::select! {
@@ -241,7 +285,7 @@ async fn serve_requests(
             biased;
             () = shutdown.stopped() => DisconnectReason::ByMember,
             () = outbox.until_closed() => DisconnectReason::ByMember,
-            read = requests.submit_all(submit, service, outbox, session_id) => match read {
+            read = requests.submit_all(submit, ping, service, outbox, session_id) => match read {
                 Ok(()) => DisconnectReason::ClientLeft,
                 Err(error) => {
                     tracing::info!(session_id = %session_id, %error, "connection broke");
@@ -251,7 +295,10 @@ async fn serve_requests(
         }
     };
     let answering = async {
-        let was_closed = session_queue.run(submitted).await;
+        let was_closed = tokio::select! {
+            was_closed = session_queue.run(submitted) => was_closed,
+            never = confirm_pings(pings, service, outbox, session_id) => match never {},
+        };
         // Ends `reading`, and `sending` once the queued replies are sent.
         outbox.close(Closed::Quietly);
         was_closed
@@ -280,10 +327,19 @@ impl Requests {
         frame.map(|frame| decode_message(&frame)).transpose()
     }
 
+    /// Completes if the client leaves without having sent anything after its hello.
+    async fn until_closed(&mut self) {
+        if !self.read.is_empty() || self.stream.read_buf(&mut self.read).await.is_ok_and(|n| n > 0)
+        {
+            std::future::pending().await
+        }
+    }
+
     /// Reads requests and submits them until the client disconnects.
     async fn submit_all(
         &mut self,
         submit: mpsc::Sender<Submission>,
+        ping: mpsc::Sender<u64>,
         service: &Service,
         outbox: &Outbox,
         session_id: SessionId,
@@ -294,6 +350,12 @@ impl Requests {
             service.touch(session_id);
             let size = u32::try_from(frame.len() + REQUEST_OVERHEAD).unwrap_or(u32::MAX);
             let (xid, request) = match decode_message(&frame) {
+                Ok(RequestFrame { xid, request: Request::Ping }) if self.accepts_progress => {
+                    match keep_alive(ping.send(xid), service, outbox, session_id).await {
+                        Ok(()) => continue,
+                        Err(_) => return Ok(()),
+                    }
+                }
                 Ok(RequestFrame { xid, request: Request::Ping }) => {
                     (xid, ClientRequest::ConfirmedPing)
                 }

@@ -37,6 +37,16 @@ pub struct Granted {
     pub session_queue: SessionQueue,
 }
 
+/// Withdraws a proposal that still waits for a leader when its client has left. It could take the
+/// session from the client's next connection.
+struct Attempt(WriteChain);
+
+impl Drop for Attempt {
+    fn drop(&mut self) {
+        self.0.cut();
+    }
+}
+
 impl Service {
     /// Opens or resumes a session for a connection. Everything to be sent goes into `outbox`, which
     /// is closed when the session ends or moves to another connection.
@@ -50,7 +60,8 @@ impl Service {
         }
         self.catch_up_for(&opening).await?;
         let (command, password) = self.session_command(&opening.session)?;
-        let applied = self.ensemble.propose(command).await;
+        let attempt = Attempt(WriteChain::new());
+        let applied = self.ensemble.propose_on(&attempt.0, command).await;
         let applied = applied.map_err(|_| CoordinationError::Unavailable)?;
         let Effect::SessionGranted { session_id, session_timeout_ms, connection_epoch } =
             applied.outcome?
@@ -132,6 +143,12 @@ impl Service {
         })
     }
 
+    /// False too if this member does not know the session.
+    pub(crate) fn is_password(&self, session_id: SessionId, password: &[u8]) -> bool {
+        let view = self.live.view();
+        view.machine().sessions().get(session_id).is_some_and(|known| known.is_password(password))
+    }
+
     /// The command that opens or resumes a session, and the session's password.
     fn session_command(
         &self,
@@ -154,9 +171,7 @@ impl Service {
             SessionRequest::Resume { session_id, password } => {
                 // The decision is made when the command is applied. This check keeps guesses out of
                 // the log.
-                let view = self.live.view();
-                let session = view.machine().sessions().get(*session_id);
-                if !session.is_some_and(|session| session.is_password(password)) {
+                if !self.is_password(*session_id, password) {
                     return Err(CoordinationError::SessionExpired);
                 }
                 let action = Action::ResumeSession { password: password.clone() };

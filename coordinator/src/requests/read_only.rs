@@ -20,7 +20,7 @@ impl Service {
     pub(super) fn check_leadership(&self, now_ms: u64) {
         let since = &self.leaderless_since_ms;
         let was_leaderless = self.is_leaderless();
-        if self.ensemble.leader_id().is_some() {
+        if self.ensemble.is_led() {
             since.store(u64::MAX, Ordering::Relaxed);
         } else if since.load(Ordering::Relaxed) == u64::MAX {
             since.store(now_ms, Ordering::Relaxed);

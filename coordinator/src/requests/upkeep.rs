@@ -47,7 +47,7 @@ impl Service {
     /// be called every tick with the previous return value, the time of that call.
     pub fn check_clock(&self, last_tick_ms: u64) -> u64 {
         let now_ms = self.ensemble.clock().monotonic_ms();
-        self.restart_timeouts_after_pause(now_ms.saturating_sub(last_tick_ms), now_ms);
+        self.log_pause(now_ms.saturating_sub(last_tick_ms));
         self.check_leadership(now_ms);
         self.check_stall();
         now_ms
@@ -61,16 +61,12 @@ impl Service {
         }
     }
 
-    /// While this member was suspended, it could not hear from any session, so all of them get
-    /// their full timeout again.
-    fn restart_timeouts_after_pause(&self, paused_ms: u64, now_ms: u64) {
+    fn log_pause(&self, paused_ms: u64) {
         const PAUSE_TICKS: u64 = 20;
-        let session_tracker = self.ensemble.session_tracker();
-        if paused_ms < self.options.expiry_tick_ms * PAUSE_TICKS || !session_tracker.is_in_force() {
-            return;
+        let is_pause = paused_ms >= self.options.expiry_tick_ms * PAUSE_TICKS;
+        if is_pause && self.ensemble.session_tracker().is_in_force() {
+            tracing::warn!(paused_ms, "this member was suspended; sessions get that time back");
         }
-        tracing::warn!(paused_ms, "this member was suspended; restarting all session timeouts");
-        session_tracker.restart_timeouts(now_ms);
     }
 
     async fn expire(&self, term: u64, due: Vec<Expiry>) {

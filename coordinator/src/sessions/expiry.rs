@@ -34,6 +34,8 @@ struct Deadline {
     session_timeout_ms: u64,
     /// That of the session's newest connection.
     connection_epoch: u64,
+    /// Whether its client was heard from since this member has become the leader.
+    is_heard: bool,
 }
 
 impl Deadlines {
@@ -43,30 +45,45 @@ impl Deadlines {
         Self { tick_ms, by_session: HashMap::new(), buckets: BTreeMap::new() }
     }
 
-    /// Starts to track a session: it was opened, or resumed on another connection, or this member
-    /// has become the leader.
+    /// Starts to track a session: it was opened, or resumed on another connection.
     pub fn begin(&mut self, connection: SessionConnection, session_timeout_ms: u32, now_ms: u64) {
         let SessionConnection { session_id, connection_epoch } = connection;
         let session_timeout_ms = u64::from(session_timeout_ms);
         let at_ms = now_ms + session_timeout_ms;
-        self.set(session_id, Deadline { at_ms, session_timeout_ms, connection_epoch });
+        self.set(
+            session_id,
+            Deadline { at_ms, session_timeout_ms, connection_epoch, is_heard: true },
+        );
+    }
+
+    /// Counts all sessions as not heard from, because this member has become the leader.
+    pub(crate) fn forget_heard(&mut self) {
+        self.by_session.values_mut().for_each(|deadline| deadline.is_heard = false);
+    }
+
+    /// The sessions that were not heard from since, with their deadlines, the earliest first.
+    pub(crate) fn unheard(&self) -> impl Iterator<Item = (SessionConnection, u64)> {
+        self.buckets.values().flatten().filter_map(|&session_id| {
+            let deadline = self.by_session.get(&session_id).filter(|it| !it.is_heard)?;
+            let Deadline { at_ms, connection_epoch, .. } = *deadline;
+            Some((SessionConnection { session_id, connection_epoch }, at_ms))
+        })
+    }
+
+    /// Brings a session's deadline forward, unless it was heard from.
+    pub(crate) fn shorten_unheard(&mut self, connection: SessionConnection, at_ms: u64) {
+        if self.by_session.get(&connection.session_id).is_some_and(|it| !it.is_heard) {
+            self.disconnected(connection, 0, at_ms);
+        }
     }
 
     /// Restarts a session's timeout. Returns false if the session is not tracked, for example
     /// because it has expired.
     pub fn touch(&mut self, session_id: SessionId, now_ms: u64) -> bool {
         let Some(mut deadline) = self.by_session.get(&session_id).copied() else { return false };
-        deadline.at_ms = now_ms + deadline.session_timeout_ms;
+        (deadline.at_ms, deadline.is_heard) = (now_ms + deadline.session_timeout_ms, true);
         self.set(session_id, deadline);
         true
-    }
-
-    /// Restarts the timeouts of all sessions.
-    pub(crate) fn touch_all(&mut self, now_ms: u64) {
-        let session_ids: Vec<_> = self.by_session.keys().copied().collect();
-        for session_id in session_ids {
-            self.touch(session_id, now_ms);
-        }
     }
 
     /// Whether a session is tracked.

@@ -5,12 +5,29 @@
 //! the term that it leads, until it steps down. At the beginning it knows all sessions, and each
 //! starts with its full timeout. Expiries are proposed only for that term, so that no decision
 //! outlives the deadlines it is based on.
+//!
+//! Two rules let a silent session end on a bad day too. Deadlines count only the time in which this
+//! member ran, so a pause adds no more than its length. And a session that was silent throughout a
+//! leadership does not start over with the next one, if the former leader lives to pass it on.
 
 use ottla_common::types::SessionId;
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 
 use super::expiry::{Deadlines, SessionConnection};
+use crate::limits::UNHEARD_SESSIONS_MAX;
 use crate::tree::{Action, Effect, Expiry, StateMachine};
+
+/// A longer gap between two ticks means that this member could not hear anybody.
+const TICK_GAP_MAX_MS: u64 = 200;
+
+/// The sessions that were silent throughout a leadership. Nobody has confirmed them in its term.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Unheard {
+    pub term: u64,
+    /// Each with what was left of its timeout, in milliseconds.
+    pub sessions: Vec<(SessionConnection, u64)>,
+}
 
 /// The deadlines of all sessions while this member is the leader, in milliseconds of its monotonic
 /// clock.
@@ -28,13 +45,29 @@ struct State {
     /// Leadership has ended in this term and all earlier ones. Deadlines never come into force
     /// there again.
     ended_term: u64,
+    /// The last tick on the monotonic clock, and as running time. Deadlines are in running time.
+    last_tick: Option<(u64, u64)>,
+    /// When the deadlines came into force, as running time.
+    since_ms: u64,
+    /// The sessions that were last taken to be expired.
+    expiring: Vec<Expiry>,
+    /// [`Unheard::sessions`] for a term whose deadlines are not in force yet.
+    inherited: Option<(u64, Vec<(SessionConnection, u64)>)>,
 }
 
 impl SessionTracker {
     /// Deadlines are rounded up to multiples of `tick_ms`.
     pub fn new(tick_ms: u64, disconnect_grace_ms: u32) -> Self {
         let deadlines = Deadlines::new(tick_ms);
-        let state = Mutex::new(State { deadlines, term: None, ended_term: 0 });
+        let state = Mutex::new(State {
+            deadlines,
+            term: None,
+            ended_term: 0,
+            last_tick: None,
+            since_ms: 0,
+            expiring: Vec::new(),
+            inherited: None,
+        });
         Self { state, disconnect_grace_ms: u64::from(disconnect_grace_ms) }
     }
 
@@ -54,22 +87,42 @@ impl SessionTracker {
         }
         state.term = Some(term);
         state.begin_all(machine, now_ms);
-    }
-
-    /// Ends this member's leadership in `term` and all earlier terms.
-    pub(crate) fn step_down(&self, term: u64) {
-        let mut state = self.state.lock();
-        state.ended_term = state.ended_term.max(term);
-        if state.term.is_some_and(|leading| leading <= term) {
-            state.term = None;
-            state.deadlines.clear();
+        if let Some((_, sessions)) = state.inherited.take().filter(|(meant, _)| *meant == term) {
+            state.shorten(sessions, self.disconnect_grace_ms);
         }
     }
 
-    /// Restarts all timeouts after this process was suspended, because it could not receive any
-    /// pings meanwhile.
-    pub(crate) fn restart_timeouts(&self, now_ms: u64) {
-        self.state.lock().deadlines.touch_all(now_ms);
+    /// Ends this member's leadership in `term` and all earlier terms. Returns what the next leader
+    /// should know, if deadlines were in force.
+    pub(crate) fn step_down(&self, term: u64, now_ms: u64) -> Option<Unheard> {
+        let state = &mut *self.state.lock();
+        state.ended_term = state.ended_term.max(term);
+        let term = state.term.take_if(|leading| *leading <= term)?;
+        let now_ms = state.running_ms(now_ms);
+        let expiring = state.expiring.iter().map(|&Expiry { session_id, connection_epoch }| {
+            (SessionConnection { session_id, connection_epoch }, 0)
+        });
+        let unheard = state.deadlines.unheard();
+        let unheard = unheard.map(|(connection, at_ms)| (connection, at_ms.saturating_sub(now_ms)));
+        let sessions = expiring.chain(unheard).take(UNHEARD_SESSIONS_MAX).collect();
+        state.deadlines.clear();
+        Some(Unheard { term, sessions })
+    }
+
+    /// Continues the timeouts of the leadership just before this member's in `term`.
+    pub(crate) fn inherit(&self, term: u64, sessions: Vec<(SessionConnection, u64)>) {
+        let mut state = self.state.lock();
+        if state.term == Some(term) {
+            state.shorten(sessions, self.disconnect_grace_ms);
+        } else {
+            state.inherited = Some((term, sessions));
+        }
+    }
+
+    /// Notes that this member runs and hears its clients. Must be called every few milliseconds.
+    pub(crate) fn tick(&self, now_ms: u64) {
+        let mut state = self.state.lock();
+        state.last_tick = Some((now_ms, state.running_ms(now_ms)));
     }
 
     /// Updates the deadlines after a command. Must be called for each command, in order, right
@@ -81,6 +134,7 @@ impl SessionTracker {
                 if state.term.is_some() {
                     let (session_id, connection_epoch) = (*session_id, *connection_epoch);
                     let connection = SessionConnection { session_id, connection_epoch };
+                    let now_ms = state.running_ms(now_ms);
                     state.deadlines.begin(connection, *session_timeout_ms, now_ms);
                 }
             }
@@ -100,7 +154,7 @@ impl SessionTracker {
     pub fn touch(&self, session_ids: &[SessionId], now_ms: u64) -> Option<Vec<SessionId>> {
         let mut state = self.state.lock();
         state.term?;
-        let mut refused = session_ids.to_vec();
+        let (mut refused, now_ms) = (session_ids.to_vec(), state.running_ms(now_ms));
         refused.retain(|session_id| !state.deadlines.touch(*session_id, now_ms));
         Some(refused)
     }
@@ -109,6 +163,7 @@ impl SessionTracker {
     /// disconnected. Ignores a connection if its session has since resumed on a newer one.
     pub fn disconnected(&self, connections: &[SessionConnection], now_ms: u64) {
         let mut state = self.state.lock();
+        let now_ms = state.running_ms(now_ms);
         for connection in connections {
             state.deadlines.disconnected(*connection, self.disconnect_grace_ms, now_ms);
         }
@@ -124,8 +179,10 @@ impl SessionTracker {
     pub fn take_due(&self, now_ms: u64, most: usize) -> Option<(u64, Vec<Expiry>)> {
         let mut state = self.state.lock();
         let term = state.term?;
-        let due = state.deadlines.take_due(now_ms, most);
-        (!due.is_empty()).then_some((term, due))
+        let now_ms = state.running_ms(now_ms);
+        let due = Some(state.deadlines.take_due(now_ms, most)).filter(|due| !due.is_empty())?;
+        state.expiring.clone_from(&due);
+        Some((term, due))
     }
 
     /// Tracks expired sessions again, because their expiry could not be proposed. They expire after
@@ -136,6 +193,8 @@ impl SessionTracker {
         if state.term.is_none() {
             return;
         }
+        state.expiring.clear();
+        let now_ms = state.running_ms(now_ms);
         for expiry in due {
             let session = machine.sessions().get(expiry.session_id);
             let session = session.filter(|one| one.connection_epoch == expiry.connection_epoch);
@@ -153,14 +212,34 @@ impl SessionTracker {
 }
 
 impl State {
+    /// The time for which this member has run. It never advances faster than the clock.
+    fn running_ms(&self, now_ms: u64) -> u64 {
+        self.last_tick.map_or(now_ms, |(tick_ms, running_ms)| {
+            running_ms + now_ms.saturating_sub(tick_ms).min(TICK_GAP_MAX_MS)
+        })
+    }
+
+    /// Leaves each session at least the grace period to be heard by this leader.
+    fn shorten(&mut self, sessions: Vec<(SessionConnection, u64)>, grace_ms: u64) {
+        // From now: a leader that was cut off has counted the time since this one began.
+        let from_ms = self.last_tick.map_or(0, |(_, running_ms)| running_ms).max(self.since_ms);
+        for (connection, left_ms) in sessions {
+            let at_ms = from_ms.saturating_add(left_ms.max(grace_ms));
+            self.deadlines.shorten_unheard(connection, at_ms);
+        }
+    }
+
     fn begin_all(&mut self, machine: &StateMachine, now_ms: u64) {
+        self.since_ms = self.running_ms(now_ms);
+        self.expiring.clear();
         // Already empty, unless `lead` is called twice without a `step_down` in between.
         self.deadlines.clear();
         for (session_id, session) in machine.sessions().iter() {
             let connection_epoch = session.connection_epoch;
             let connection = SessionConnection { session_id, connection_epoch };
-            self.deadlines.begin(connection, session.session_timeout_ms, now_ms);
+            self.deadlines.begin(connection, session.session_timeout_ms, self.since_ms);
         }
+        self.deadlines.forget_heard();
     }
 }
 
@@ -197,10 +276,10 @@ mod tests {
             Some(vec![b]),
             "what is decided is not taken back"
         );
-        tracker.step_down(3);
+        tracker.step_down(3, 11_100);
         assert_eq!(tracker.take_due(99_000, 10), None);
         tracker.lead(3, &machine, 99_000);
-        assert!(!tracker.is_in_force(), "the term is over already");
+        assert_eq!(tracker.touch(&[a], 99_000), None, "the term is over already");
         tracker.lead(5, &machine, 99_000);
         assert_eq!(tracker.take_due(100_000, 10).unwrap().1.len(), 2);
         tracker.put_back(&due(a), &machine, 100_000, 50);
@@ -208,15 +287,33 @@ mod tests {
     }
 
     #[test]
-    fn after_a_pause_every_session_has_its_whole_timeout() {
+    fn a_pause_adds_only_its_length() {
         let (tracker, mut machine) = (SessionTracker::new(1, 500), StateMachine::new());
         tracker.lead(1, &machine, 0);
-        let a = open(&mut machine, &tracker, 0);
-        let b = open(&mut machine, &tracker, 800);
-        tracker.restart_timeouts(5_000);
-        assert_eq!(tracker.take_due(5_999, 10), None);
-        let due = tracker.take_due(6_000, 10).unwrap().1;
-        assert_eq!(due.iter().map(|expiry| expiry.session_id).collect::<Vec<_>>(), [a, b]);
+        open(&mut machine, &tracker, 0);
+        (0..=600).step_by(20).for_each(|now_ms| tracker.tick(now_ms));
+        assert_eq!(tracker.take_due(5_600, 10), None, "it has not heard anybody yet");
+        (5_600..=5_780).step_by(20).for_each(|now_ms| tracker.tick(now_ms));
+        assert_eq!(tracker.take_due(5_799, 10), None);
+        assert!(tracker.take_due(5_800, 10).is_some());
+    }
+
+    #[test]
+    fn only_a_session_that_is_silent_in_both_terms_keeps_its_timeout() {
+        let (former, mut machine) = (SessionTracker::new(1, 100), StateMachine::new());
+        let [silent, heard_before, heard_after] = [0; 3].map(|at| open(&mut machine, &former, at));
+        former.lead(1, &machine, 0);
+        former.touch(&[heard_before], 0);
+        let unheard = former.step_down(1, 700).unwrap();
+        let next = SessionTracker::new(1, 100);
+        next.lead(2, &machine, 5_000);
+        next.touch(&[heard_after], 5_000);
+        next.tick(5_100);
+        next.inherit(2, unheard.sessions);
+        next.tick(5_300);
+        assert_eq!(next.take_due(5_399, 10), None);
+        let due = vec![Expiry { session_id: silent, connection_epoch: 0 }];
+        assert_eq!(next.take_due(5_400, 10), Some((2, due)));
     }
 
     #[test]

@@ -282,3 +282,49 @@ async fn a_broker_follows_replaced_coordinators_also_across_its_restart() {
     broker.stop().await;
     members.stop_all().await;
 }
+
+async fn until_renewed(client: &Client, count: usize) {
+    for _ in 0..count {
+        let mut before = Duration::ZERO;
+        until("the session is renewed", async || {
+            let age = client.since_renewal();
+            age < std::mem::replace(&mut before, age)
+        })
+        .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn writes_and_new_sessions_wait_for_slow_disks_and_sessions_live_meanwhile() {
+    let members = Members::start(&[1, 2, 3]).await;
+    let config = ClientConfig::new(vec![members.address(members.leader().await)], "test");
+    let config = ClientConfig { request_timeout: TIMEOUT, ..config };
+    let client = Client::connect(config.clone()).await.unwrap();
+    members.hung.store(u64::MAX, Ordering::Relaxed);
+    let late = Client::start(config);
+    let ending = async {
+        // Longer than `leader.patience.ms`.
+        until_renewed(&client, 3).await;
+        assert_eq!(late.connect_errors(), None);
+        members.hung.store(0, Ordering::Relaxed);
+    };
+    let (created, ()) =
+        tokio::join!(client.create("/a", Vec::new(), CreateMode::Ephemeral), ending);
+    created.unwrap();
+    late.connected().await.unwrap();
+    members.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stalled_member_names_the_others_to_a_client_that_knows_none_of_them() {
+    let members = Members::start(&[1, 2, 3]).await;
+    let leader = members.leader().await;
+    let stalled = leader % 3 + 1;
+    let (client, other) = (members.client(stalled).await, members.client(leader).await);
+    client.set_members(vec![members.address(stalled)]);
+    members.hung.store(1 << stalled, Ordering::Relaxed);
+    other.create("/a", Vec::new(), CreateMode::Persistent).await.unwrap();
+    until("the client moves", async || matches!(client.exists("/a").await, Ok(Some(_)))).await;
+    members.hung.store(0, Ordering::Relaxed);
+    members.stop_all().await;
+}

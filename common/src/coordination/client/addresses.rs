@@ -7,6 +7,8 @@ use std::net::IpAddr;
 pub(super) struct Addresses {
     configured: Vec<String>,
     members: Vec<String>,
+    /// The members that one named when it refused a session. It may be behind, so they come last.
+    hinted: Vec<String>,
     last_connected: Option<String>,
     /// Whether this client has ever used an address that the ensemble lists. Behind a proxy or NAT
     /// it has not, and each attempt at a listed address may cost a timeout.
@@ -15,7 +17,13 @@ pub(super) struct Addresses {
 
 impl Addresses {
     pub(super) fn new(configured: Vec<String>) -> Self {
-        Self { configured, members: Vec::new(), last_connected: None, reaches_members: false }
+        Self {
+            configured,
+            members: Vec::new(),
+            hinted: Vec::new(),
+            last_connected: None,
+            reaches_members: false,
+        }
     }
 
     pub(super) fn set_members(&mut self, members: Vec<String>) {
@@ -23,7 +31,12 @@ impl Addresses {
         self.compare();
     }
 
+    pub(super) fn set_hinted(&mut self, hinted: Vec<String>) {
+        self.hinted = hinted;
+    }
+
     pub(super) fn connected(&mut self, address: &str) {
+        self.hinted.clear();
         self.last_connected = Some(address.to_owned());
         self.compare();
     }
@@ -42,6 +55,12 @@ impl Addresses {
         let mut order = likely.clone();
         order.rotate_left(turn % likely.len().max(1));
         order.extend(others.iter().filter(|address| !likely.contains(address)).cloned());
+        // Only for a client that follows the members at all.
+        for address in self.hinted.iter().filter(|_| !self.members.is_empty()) {
+            if !order.contains(address) {
+                order.push(address.clone());
+            }
+        }
         order
     }
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures_util::{SinkExt, StreamExt};
 use tokio::io::AsyncWriteExt;
+use tokio::time::{Instant, timeout_at};
 use tokio_util::codec::{Framed, FramedRead, FramedWrite};
 
 use super::super::codec::{CodecError, MessageCodec};
@@ -29,35 +30,37 @@ pub(crate) enum ConnectError {
     /// The member did not respond in time or closed the connection.
     #[error("the member did not complete the handshake")]
     NoAnswer,
-    #[error(transparent)]
-    Refused(#[from] CoordinationError),
+    /// `members` is [`ServerHello::members`].
+    #[error("{error}")]
+    Refused { error: CoordinationError, members: Option<String> },
 }
 
-/// Connects and performs the handshake, which may take at most `timeout`.
+/// Connects and performs the handshake. The member may be silent for at most `timeout`.
 pub(crate) async fn connect(
     address: &str,
     login: &CoordinatorLogin,
     hello: &ClientHello,
     timeout: Duration,
 ) -> Result<MemberConnection, ConnectError> {
-    let opening = tokio::time::timeout(timeout, open(address, login, hello));
-    opening.await.unwrap_or(Err(ConnectError::NoAnswer))
-}
-
-async fn open(
-    address: &str,
-    login: &CoordinatorLogin,
-    hello: &ClientHello,
-) -> Result<MemberConnection, ConnectError> {
-    let mut stream = login.dial(address).await.map_err(CodecError::from)?;
-    stream.write_all(&PREAMBLE).await.map_err(CodecError::from)?;
-    let mut framed = Framed::new(stream, MessageCodec::<ServerHello>::new());
-    framed.send(hello).await?;
-    let answer = framed.next().await.ok_or(ConnectError::NoAnswer)??;
-    let grant = answer.session?;
-    if answer.version > PROTOCOL_VERSION {
-        return Err(CoordinationError::UnsupportedVersion.into());
-    }
+    let mut deadline = Instant::now() + timeout;
+    let greeting = async {
+        let mut stream = login.dial(address).await?;
+        stream.write_all(&PREAMBLE).await?;
+        let mut framed = Framed::new(stream, MessageCodec::<ServerHello>::new());
+        framed.send(hello).await.map(|()| framed)
+    };
+    let mut framed = timeout_at(deadline, greeting).await.map_err(|_| ConnectError::NoAnswer)??;
+    let ServerHello { version, session, members, .. } = loop {
+        let answer = timeout_at(deadline, framed.next()).await.ok().flatten();
+        match answer.ok_or(ConnectError::NoAnswer)?? {
+            ServerHello { is_pending: true, .. } => deadline = Instant::now() + timeout,
+            answer => break answer,
+        }
+    };
+    let is_known = version <= PROTOCOL_VERSION;
+    let grant = session
+        .and_then(|grant| is_known.then_some(grant).ok_or(CoordinationError::UnsupportedVersion))
+        .map_err(|error| ConnectError::Refused { error, members })?;
     // Frames that directly follow the hello are already in the read buffer.
     let parts = framed.into_parts();
     let (read, write) = parts.io.into_split();

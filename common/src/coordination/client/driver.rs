@@ -16,7 +16,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, info, warn};
 
-use super::addresses::Addresses;
+use super::addresses::{Addresses, member_addresses};
 use super::connection::{ConnectError, MemberConnection, connect};
 use super::heartbeat::{HeartbeatAction, HeartbeatTimer, TICKS_PER_INTERVAL};
 use super::{
@@ -90,6 +90,12 @@ enum PendingRequest {
     NoCaller,
 }
 
+impl PendingRequest {
+    fn is_ping(&self) -> bool {
+        matches!(self, Self::Ping { .. } | Self::Call { request: Request::Ping, .. })
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct Driver {
     config: ClientConfig,
@@ -104,7 +110,7 @@ pub(crate) struct Driver {
     /// the next connection shows how far the tree went back.
     lost_history: Option<Zxid>,
     next_xid: u64,
-    /// With their xids, oldest first: a member replies in the order of the requests.
+    /// With their xids, oldest first: a member replies in this order, but to pings apart.
     in_flight: VecDeque<(u64, PendingRequest)>,
     /// By the xid of the request that opened the subscription.
     subscriptions: HashMap<u64, mpsc::Sender<ServerFrame>>,
@@ -179,13 +185,20 @@ impl Driver {
                         return connection;
                     }
                     // The next attempt asks the same member for a new session.
-                    Err(ConnectError::Refused(CoordinationError::SessionExpired)) => {
+                    Err(ConnectError::Refused {
+                        error: CoordinationError::SessionExpired, ..
+                    }) => {
                         self.session_expired();
                     }
-                    Err(ConnectError::Refused(CoordinationError::MemberBehind)) => {
+                    Err(ConnectError::Refused {
+                        error: CoordinationError::MemberBehind, ..
+                    }) => {
                         self.history_lost(commands);
                     }
                     Err(error) => {
+                        if let ConnectError::Refused { members: Some(config), .. } = &error {
+                            self.status.addresses.lock().set_hinted(member_addresses(config));
+                        }
                         debug!(address, %error, "cannot connect to a coordinator member");
                         failures.push(format!("{address}: {error}"));
                         self.next_address = self.next_address.wrapping_add(1);
@@ -214,6 +227,7 @@ impl Driver {
             session,
             last_zxid_seen: self.last_zxid_seen,
             digest: self.config.login.digest.clone(),
+            accepts_progress: true,
         }
     }
 
@@ -331,7 +345,11 @@ impl Driver {
             return error;
         }
         let interval = self.heartbeat_interval();
-        let mut timer = HeartbeatTimer::new(interval, Instant::now());
+        // A handshake that has waited for slow disks has used up some of the lease.
+        let renewed_at_ms = self.status.renewed_at_ms.load(Ordering::Acquire);
+        let age = Duration::from_millis(monotonic_ms().saturating_sub(renewed_at_ms));
+        let now = Instant::now();
+        let mut timer = HeartbeatTimer::new(interval, now.checked_sub(age).unwrap_or(now));
         let tick = interval / TICKS_PER_INTERVAL;
         let mut ticks = tokio::time::interval_at(Instant::now() + tick, tick);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -471,14 +489,15 @@ impl Driver {
         match frame {
             ServerFrame::Reply { xid, zxid, result } => {
                 self.last_zxid_seen = self.last_zxid_seen.max(zxid);
-                let Some((expected, pending)) = self.in_flight.pop_front() else {
-                    return Err("a reply without a request".to_owned());
+                let place = self.in_flight.iter().position(|(own, _)| *own == xid);
+                let is_in_order = |&place: &usize| {
+                    let is_ping = self.in_flight.get(place).is_some_and(|(_, it)| it.is_ping());
+                    is_ping || self.in_flight.iter().take(place).all(|(_, it)| it.is_ping())
                 };
-                if xid != expected {
-                    // Put back, so that `connection_lost` fails or repeats it.
-                    self.in_flight.push_front((expected, pending));
-                    return Err(format!("a reply to request {xid} instead of {expected}"));
-                }
+                let answered = place.filter(is_in_order).and_then(|at| self.in_flight.remove(at));
+                let Some((_, pending)) = answered else {
+                    return Err(format!("an unexpected reply to request {xid}"));
+                };
                 self.handle_reply(xid, pending, result.map(|response| (zxid, response)))
             }
             ServerFrame::Snapshot { subscription, .. }

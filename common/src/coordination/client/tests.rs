@@ -30,7 +30,7 @@ async fn a_request_fails_if_the_session_has_expired() {
             zxid: Zxid(1),
         };
         let (version, member_id) = (PROTOCOL_VERSION, MemberId(1));
-        frames.send(ServerHello { version, member_id, session: Ok(grant) }).await.unwrap();
+        frames.send(ServerHello::new(version, member_id, Ok(grant))).await.unwrap();
         let mut frames = frames.map_codec(|_| MessageCodec::<RequestFrame>::new());
         let RequestFrame { xid, .. } = frames.next().await.unwrap().unwrap();
         let result = Err(CoordinationError::SessionExpired);

@@ -3,10 +3,11 @@
 
 use ottla_common::types::MemberId;
 
-use super::super::messages::{OrderRefused, PeerMessage};
+use super::super::messages::{OrderRefused, PeerMessage, Touch};
 use super::super::raft::{Entry, EntryKind, MessageKind, ReadDone, Ready, RoleChange};
-use super::{NodeEffect, Now, Persist, RaftNode};
+use super::{Flush, NodeEffect, Now, Persist, RaftNode};
 use crate::limits::{BATCH_BYTES_MAX, PERSISTS_UNDER_WAY_MAX};
+use crate::sessions::tracker::Unheard;
 use crate::tree::Origin;
 
 impl RaftNode {
@@ -67,10 +68,10 @@ impl RaftNode {
         let new_term = ready.hard_state.as_ref().map(|hard_state| hard_state.term);
         // The core does not report a new term as a role change while no leader is known.
         if let Some(term) = new_term.filter(|term| *term > self.term) {
-            self.take_role(RoleChange::Follower { term, leader_id: None });
+            self.take_role(RoleChange::Follower { term, leader_id: None }, now_ms);
         }
         if let Some(role) = ready.role {
-            self.take_role(role);
+            self.take_role(role, now_ms);
         }
         let may_change_members = self.changes_members(&ready);
         for message in ready.messages {
@@ -90,7 +91,8 @@ impl RaftNode {
         let later: Vec<_> = later.map(|message| (message.to, PeerMessage::Raft(message))).collect();
         let persists = ready.hard_state.is_some() || !ready.entries.is_empty();
         if persists {
-            self.under_way.insert(ready.number, now_ms);
+            let flush = Flush { since_ms: now_ms, last_index: self.last_index, others_ms: None };
+            self.under_way.insert(ready.number, flush);
             let (number, hard_state) = (ready.number, ready.hard_state);
             let persist = Persist { number, hard_state, entries: ready.entries };
             self.effects.push(NodeEffect::Persist(persist));
@@ -140,10 +142,10 @@ impl RaftNode {
         }
     }
 
-    fn take_role(&mut self, role: RoleChange) {
+    fn take_role(&mut self, role: RoleChange, now_ms: u64) {
         if let Some(term) = self.leads() {
             // Only the leader tracks the sessions' deadlines.
-            self.session_tracker.step_down(term);
+            self.unheard = self.session_tracker.step_down(term, now_ms).or(self.unheard.take());
         }
         (self.term, self.leader_id) = match role {
             RoleChange::Leader { term } => (term, Some(self.member_id())),
@@ -157,6 +159,31 @@ impl RaftNode {
         self.touches.recall();
         self.barriers.recall();
         self.effects.push(NodeEffect::Role(role));
+        if let Some(leader_id) = self.leader_id
+            && let Some(unheard) = self.unheard.take_if(|unheard| unheard.term < self.term)
+        {
+            self.pass_on(leader_id, unheard);
+        }
+    }
+
+    /// Gives the next leader the silent sessions. If that gets lost, they only live longer.
+    fn pass_on(&mut self, leader_id: MemberId, unheard: Unheard) {
+        if unheard.sessions.is_empty() {
+            return;
+        }
+        if leader_id == self.member_id() {
+            return self.inherit(unheard);
+        }
+        // No report has this number, so the response is ignored.
+        let touch = Touch { number: u64::MAX, unheard: Some(unheard), ..Touch::default() };
+        self.send(leader_id, PeerMessage::Touch(touch));
+    }
+
+    /// A leader in between may have confirmed those sessions, unless it has committed nothing.
+    pub(super) fn inherit(&self, unheard: Unheard) {
+        if self.raft.previous_term() == Some(unheard.term) {
+            self.session_tracker.inherit(self.term, unheard.sessions);
+        }
     }
 
     fn commit(&mut self, committed: Vec<Entry>) {

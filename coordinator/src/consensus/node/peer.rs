@@ -25,6 +25,7 @@ impl RaftNode {
             PeerMessage::ForwardAck { term, run, last } => {
                 self.own.acked(term, run, last, now_ms);
             }
+            PeerMessage::Touch(Touch { unheard: Some(unheard), .. }) => self.inherit(unheard),
             PeerMessage::Touch(touch) => {
                 let number = touch.number;
                 // Without a response, the sender repeats the report.

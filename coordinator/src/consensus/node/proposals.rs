@@ -48,7 +48,6 @@ pub enum Failure {
 pub(crate) struct OwnProposals {
     member_id: MemberId,
     run: u64,
-    request_timeout_ms: u64,
     retry_ms: u64,
     waiting: VecDeque<Waiting>,
     sent: VecDeque<Sent>,
@@ -84,16 +83,10 @@ struct Link {
 
 impl OwnProposals {
     /// `run` identifies this process among those of the member.
-    pub(crate) fn new(
-        member_id: MemberId,
-        run: u64,
-        request_timeout_ms: u64,
-        retry_ms: u64,
-    ) -> Self {
+    pub(crate) fn new(member_id: MemberId, run: u64, retry_ms: u64) -> Self {
         Self {
             member_id,
             run,
-            request_timeout_ms,
             retry_ms,
             waiting: VecDeque::new(),
             sent: VecDeque::new(),
@@ -195,6 +188,15 @@ impl OwnProposals {
         self.messages(acked, missing.into_iter())
     }
 
+    /// Whether the leader of `term` has left a forwarded proposal unanswered in spite of a retry.
+    pub(crate) fn is_unacknowledged(&self, term: u64, now_ms: u64) -> bool {
+        let link = &self.link;
+        let first = self.sent.partition_point(|sent| Some(sent.proposed.number) <= link.acked);
+        link.term == term
+            && link.newest != link.acked
+            && self.sent.get(first).is_some_and(|sent| now_ms > sent.since_ms + 2 * self.retry_ms)
+    }
+
     /// Splits proposals into messages of limited size.
     fn messages(
         &self,
@@ -265,9 +267,8 @@ impl OwnProposals {
     }
 
     /// Fails the proposals that have waited too long.
-    pub(crate) fn expire(&mut self, now_ms: u64) {
-        let request_timeout_ms = self.request_timeout_ms;
-        let is_late = |since_ms: u64| now_ms >= since_ms + request_timeout_ms;
+    pub(crate) fn expire(&mut self, now_ms: u64, timeout_ms: u64) {
+        let is_late = |since_ms: u64| now_ms >= since_ms + timeout_ms;
         let sent = self.sent.partition_point(|sent| is_late(sent.since_ms));
         let waiting = self.waiting.partition_point(|waiting| is_late(waiting.since_ms));
         self.give_up(sent, waiting);

@@ -90,6 +90,12 @@ impl Touches {
         }
     }
 
+    /// The sessions whose clients wait for a confirmation.
+    pub(crate) fn unconfirmed(&self) -> BTreeSet<SessionId> {
+        let all = self.under_way.iter().map(|report| &report.activity).chain([&self.activity]);
+        all.flat_map(|activity| &activity.confirms).map(|confirm| confirm.session_id).collect()
+    }
+
     /// Returns the next report to send to the leader, if one is due. The leader must be known.
     pub(crate) fn take_touch(&mut self, now_ms: u64) -> Option<Touch> {
         if let Some(under_way) = &self.under_way {
@@ -109,7 +115,8 @@ impl Touches {
         self.next_number += 1;
         self.sent_ms = now_ms;
         let sessions = activity.sessions.iter().copied().collect();
-        let touch = Touch { number, sessions, disconnected: activity.disconnected.clone() };
+        let touch =
+            Touch { number, sessions, disconnected: activity.disconnected.clone(), unheard: None };
         self.under_way = Some(UnderWay { number, sent_ms: now_ms, activity });
         Some(touch)
     }

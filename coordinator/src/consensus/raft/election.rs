@@ -3,6 +3,10 @@
 //! the others. Members that have recently heard from a leader refuse: the leader's lease relies on
 //! that.
 //!
+//! The timers follow the disk (`sync_time.rs`). A vote takes two syncs, and nobody else knows of it
+//! meanwhile. So a member neither campaigns nor supports a pre-vote while it stores a vote, and
+//! leaves an election that it knows of the time to end.
+//!
 //! A member's *standing* says whether it may vote: one that started with an empty folder may not
 //! until it knows that it has lost no data (`formation.rs`).
 
@@ -13,35 +17,38 @@ use ottla_common::types::MemberId;
 
 use super::heartbeat::new_leading;
 use super::log::LogPosition;
+use super::sync_time::{ELECTION_SYNCS, SYNC_MAX_MS};
 use super::{EntryId, MessageKind, Raft, Standing, quorum};
 use crate::storage::wal_record::EntryKind;
 
 /// The timers of a follower.
 #[derive(Debug, Default)]
 pub(crate) struct ElectionTimer {
-    /// When it starts an election.
+    /// When it gives up its leader, and starts an election.
     pub ends_ms: u64,
+    /// Until then it starts none, because of slow disks.
+    pub campaigns_from_ms: u64,
+    /// The leader that it waits for until then, if it is one.
+    pub awaited: Option<MemberId>,
+    /// The highest term for which it has granted a pre-vote.
+    supported_term: u64,
     /// Until then it votes for no candidate, because the leader's lease relies on it.
     pub votes_from_ms: u64,
     /// The newest round of heartbeats from this term's leader.
     pub heard_round: u64,
 }
 
-/// An election or pre-vote that this member has started.
+/// The responses so far: whether each member has granted its vote.
+pub(super) type Votes = BTreeMap<MemberId, bool>;
+
+/// A pre-vote that this member has started.
 #[derive(Debug)]
-pub(crate) struct Campaign {
-    /// In a pre-vote: the term in which the member would campaign.
-    pre: Option<u64>,
-    votes: BTreeMap<MemberId, bool>,
+pub(crate) struct PreVote {
+    /// The term in which the member would campaign.
+    campaign_term: u64,
+    votes: Votes,
     /// A voter has committed entries that this member lacks, so another member has to lead.
     lacks: bool,
-}
-
-impl Campaign {
-    /// Whether this is a real election and not a pre-vote.
-    pub(crate) fn is_real(&self) -> bool {
-        self.pre.is_none()
-    }
 }
 
 impl Raft {
@@ -71,7 +78,26 @@ impl Raft {
 
     pub(super) fn leader_heard(&mut self) {
         self.reset_election_timer();
-        self.election_timer.votes_from_ms = self.now_ms + self.config.election_timeout_ms;
+        let votes_from_ms = self.now_ms + self.config.election_timeout_ms;
+        self.election_timer.votes_from_ms = votes_from_ms;
+        // A leader that only pauses is back sooner than another one is elected.
+        let election_ms = ELECTION_SYNCS * self.sync_time.ms(self.now_ms);
+        self.election_timer.campaigns_from_ms = votes_from_ms + election_ms;
+        self.election_timer.awaited = self.leader_id;
+    }
+
+    /// Leaves time to an election in which votes may be on their way to disks with such syncs.
+    pub(super) fn await_votes(&mut self, sync_ms: u64) {
+        let sync_ms = sync_ms.min(SYNC_MAX_MS);
+        if sync_ms > 0 {
+            let wait_ms = ELECTION_SYNCS * sync_ms + self.random.u64(..=sync_ms);
+            self.election_timer.campaigns_from_ms = self.now_ms + wait_ms;
+            self.election_timer.awaited = None;
+        }
+    }
+
+    pub(super) fn end_campaign(&mut self) {
+        (self.pre_vote, self.candidacy) = (None, None);
     }
 
     /// Whether this member must reject candidates: it is the leader itself, or a leader's lease
@@ -100,8 +126,8 @@ impl Raft {
             self.greet();
         }
         if !self.may_campaign() {
-            self.campaign = None;
-        } else {
+            self.end_campaign();
+        } else if !self.is_storing_vote() && self.now_ms >= self.election_timer.campaigns_from_ms {
             self.ask_for_pre_votes();
         }
     }
@@ -121,10 +147,10 @@ impl Raft {
     fn ask_for_pre_votes(&mut self) {
         let campaign_term = self.hard.term + 1;
         let votes = BTreeMap::from([(self.config.member_id, true)]);
-        self.campaign = Some(Campaign { pre: Some(campaign_term), votes, lacks: false });
+        self.pre_vote = Some(PreVote { campaign_term, votes, lacks: false });
         let LogPosition { index: last_index, term: last_term } = self.log.last_position();
         self.ask_others(&MessageKind::PreVote { campaign_term, last_index, last_term }, false);
-        self.count_votes();
+        self.count_pre_votes();
     }
 
     /// Starts a real election. `transfer_round` is set during a leadership transfer: the leader's
@@ -135,7 +161,7 @@ impl Raft {
         }
         self.become_follower(self.hard.term + 1);
         self.hard.vote = Some(self.config.member_id);
-        self.campaign = Some(Campaign { pre: None, votes: BTreeMap::new(), lacks: false });
+        self.candidacy = Some(Votes::new());
         self.reset_election_timer();
         let LogPosition { index: last_index, term: last_term } = self.log.last_position();
         let kind = MessageKind::Vote { last_index, last_term, transfer_round };
@@ -146,32 +172,29 @@ impl Raft {
 
     /// Counts this member's vote for itself, once it is durable.
     pub(super) fn count_own_vote(&mut self) {
-        let (own_id, counts) = (self.config.member_id, self.own_vote_counts());
-        if let Some(campaign) = &mut self.campaign
-            && campaign.is_real()
-            && counts
-        {
-            campaign.votes.insert(own_id, true);
-            self.count_votes();
+        if self.own_vote_counts() {
+            self.vote_answered(self.config.member_id, true);
         }
     }
 
-    fn count_votes(&mut self) {
-        let Some(campaign) = &self.campaign else { return };
-        let membership = self.memberships.newest().1;
-        let says = |wanted| {
-            quorum::has_majority(membership, |id| campaign.votes.get(&id) == Some(&wanted))
-        };
-        match (says(true), says(false), campaign.is_real()) {
-            (true, _, true) => self.become_leader(),
+    /// Whether a majority has granted or refused its vote; `None` while neither has.
+    fn verdict(&self, votes: &Votes) -> Option<bool> {
+        let says =
+            |said| quorum::has_majority(self.membership(), |id| votes.get(&id) == Some(said));
+        [true, false].iter().find(|said| says(said)).copied()
+    }
+
+    fn count_pre_votes(&mut self) {
+        let Some(pre_vote) = &self.pre_vote else { return };
+        match self.verdict(&pre_vote.votes) {
             // The pre-vote is won, but this member's disk may have been restored from an older
             // copy. It does not campaign if it lacks committed entries, and just after its start it
             // waits for the other voters' responses: see `fork.rs`.
-            (true, _, false) if campaign.lacks || self.waits_for_more(&campaign.votes) => {}
-            (true, _, false) => self.ask_for_votes(None),
+            Some(true) if pre_vote.lacks || self.waits_for_more(&pre_vote.votes) => {}
+            Some(true) => self.ask_for_votes(None),
             // Waits for the next election timeout.
-            (_, true, _) => self.campaign = None,
-            _ => {}
+            Some(false) => self.pre_vote = None,
+            None => {}
         }
     }
 
@@ -185,8 +208,14 @@ impl Raft {
         self.resolve_standing(from);
         let granted = self.may_vote()
             && !self.is_bound()
+            && !self.is_storing_vote()
             && campaign_term > self.hard.term
             && self.is_up_to_date(last);
+        // Once for each term, so that a member that never campaigns cannot hold up the others.
+        if granted && campaign_term > self.election_timer.supported_term {
+            self.election_timer.supported_term = campaign_term;
+            self.await_votes(self.sync_time.ms(self.now_ms));
+        }
         // The response waits until this member's standing is durable as well. Otherwise the
         // candidate that starts a term because of it could be the only member that knows of the
         // ensemble.
@@ -202,14 +231,14 @@ impl Raft {
         granted: bool,
         committed: Option<EntryId>,
     ) {
-        if self.campaign.as_ref().is_none_or(|campaign| campaign.pre != Some(campaign_term)) {
+        if self.pre_vote.as_ref().is_none_or(|pre_vote| pre_vote.campaign_term != campaign_term) {
             return;
         }
         let lacks = committed.is_some_and(|committed| self.lacks(from, committed));
-        if let Some(campaign) = &mut self.campaign {
-            campaign.lacks |= lacks;
-            campaign.votes.insert(from, granted);
-            self.count_votes();
+        if let Some(pre_vote) = &mut self.pre_vote {
+            pre_vote.lacks |= lacks;
+            pre_vote.votes.insert(from, granted);
+            self.count_pre_votes();
         }
     }
 
@@ -255,21 +284,22 @@ impl Raft {
     }
 
     pub(super) fn vote_answered(&mut self, from: MemberId, granted: bool) {
-        if let Some(campaign) = &mut self.campaign
-            && campaign.is_real()
-        {
-            campaign.votes.insert(from, granted);
-            self.count_votes();
+        let Some(mut votes) = self.candidacy.take() else { return };
+        votes.insert(from, granted);
+        match self.verdict(&votes) {
+            Some(true) => self.become_leader(),
+            Some(false) => {}
+            None => self.candidacy = Some(votes),
         }
     }
 
     fn become_leader(&mut self) {
-        self.campaign = None;
+        self.end_campaign();
         // Later pre-votes need only a majority, not the responses of all voters.
         self.startup.end();
         self.leader_id = Some(self.config.member_id);
         let first_index = self.log.last_index() + 1;
-        self.leading = Some(new_leading(first_index, self.now_ms));
+        self.leading = Some(new_leading(first_index, self.log.last_term(), self.now_ms));
         // Creates the replication progress of each member.
         self.members_changed();
         let time_ms = self.log.last_time_ms().unwrap_or_default();

@@ -1,7 +1,7 @@
 //! Heartbeats, which never wait for a disk. Each carries its time of sending on the leader's clock.
 //! A response proves that the follower accepted the leader at that time and will vote for no other
 //! candidate for an election timeout after it. The leader's lease relies on that. A leader that has
-//! had no responses from a majority for that long steps down.
+//! had no responses from a majority for that long steps down; later if disks are slow.
 //!
 //! A *round* is one heartbeat to every member. Rounds are numbered within a term. A linearizable
 //! read that the lease does not cover waits until a majority has answered a round that began after
@@ -10,11 +10,13 @@
 //! A leader has *handed over* once it has told its successor in a leadership transfer to campaign.
 //! The successor may then be elected at any time, so the lease no longer holds.
 
+use bytes::Bytes;
 use ottla_common::types::MemberId;
 
 use super::progress::ProgressState;
 use super::read_index::PendingReads;
-use super::{Leading, MessageKind, Raft, Standing, quorum};
+use super::sync_time::{ELECTION_SYNCS, SyncTime};
+use super::{EntryKind, Leading, MessageKind, Raft, Standing, quorum};
 
 /// Identifies a heartbeat. Its response repeats this.
 #[derive(Clone, Copy, Debug)]
@@ -25,11 +27,14 @@ pub(crate) struct HeartbeatStamp {
 }
 
 /// The initial state of a new leader.
-pub(crate) fn new_leading(first_index: u64, now_ms: u64) -> Leading {
+pub(crate) fn new_leading(first_index: u64, previous_term: u64, now_ms: u64) -> Leading {
     Leading {
         progress: std::collections::BTreeMap::new(),
         first_index,
+        previous_term,
         elected_ms: now_ms,
+        timed_entry: None,
+        commit_time: SyncTime::default(),
         round: 0,
         round_wanted: true,
         heartbeat_due_ms: now_ms,
@@ -41,9 +46,12 @@ pub(crate) fn new_leading(first_index: u64, now_ms: u64) -> Leading {
 
 impl Raft {
     pub(super) fn tick_leader(&mut self) {
-        if !self.has_quorum() {
+        let Some(leading) = &self.leading else { return };
+        let sync_ms = self.sync_time.ms(self.now_ms).max(leading.commit_time.ms(self.now_ms));
+        if self.is_cut_off(ELECTION_SYNCS * sync_ms) {
             return self.become_follower(self.hard.term);
         }
+        self.time_disks_again(sync_ms);
         self.tick_transfer();
         self.tick_snapshots();
         let Some(leading) = &mut self.leading else { return };
@@ -54,8 +62,18 @@ impl Raft {
         self.readmit();
     }
 
-    /// Whether a majority has answered within the election timeout.
-    fn has_quorum(&self) -> bool {
+    /// Appends an empty entry if the disks were slow and are idle, so that timers do not stay long.
+    fn time_disks_again(&mut self, sync_ms: u64) {
+        let Some(leading) = &self.leading else { return };
+        let is_idle = leading.timed_entry.is_none() && leading.transfer.is_none();
+        let is_slow = ELECTION_SYNCS * sync_ms > self.config.election_timeout_ms;
+        if is_idle && is_slow && leading.commit_time.is_due(self.now_ms) {
+            self.append_own(EntryKind::Blank, Bytes::new(), 0);
+        }
+    }
+
+    /// Whether this member leads, and no majority has answered for an election timeout and more.
+    pub(crate) fn is_cut_off(&self, more_ms: u64) -> bool {
         let Some(leading) = &self.leading else { return false };
         let own_id = self.config.member_id;
         let proved_ms = quorum::reached(self.membership(), |id| {
@@ -66,7 +84,7 @@ impl Raft {
             let proved = progress.map(|progress| progress.acked_ms.unwrap_or(progress.since_ms));
             proved.unwrap_or(leading.elected_ms)
         });
-        self.now_ms < proved_ms.saturating_add(self.config.election_timeout_ms)
+        self.now_ms >= proved_ms.saturating_add(self.config.election_timeout_ms + more_ms)
     }
 
     /// On the leader: does what is due before any output is returned.

@@ -15,6 +15,8 @@ pub(crate) struct Persistence {
     /// The hard state that is certainly on the disk.
     durable: HardState,
     in_flight: VecDeque<Batch>,
+    /// Since when the disk has been busy with the first of them.
+    busy_since_ms: u64,
 }
 
 #[derive(Debug)]
@@ -27,7 +29,13 @@ struct Batch {
 
 impl Persistence {
     pub(crate) fn new(hard_state: HardState) -> Self {
-        Self { last_number: 0, handed: hard_state, durable: hard_state, in_flight: VecDeque::new() }
+        Self {
+            last_number: 0,
+            handed: hard_state,
+            durable: hard_state,
+            in_flight: VecDeque::new(),
+            busy_since_ms: 0,
+        }
     }
 
     /// Returns the hard state if it has changed and must be persisted.
@@ -39,10 +47,13 @@ impl Persistence {
 
     /// Returns the next number. `last_index` is the end of the log if there is something to
     /// persist.
-    pub(crate) fn number(&mut self, last_index: Option<u64>) -> u64 {
+    pub(crate) fn number(&mut self, last_index: Option<u64>, now_ms: u64) -> u64 {
         self.last_number += 1;
         let (number, hard_state) = (self.last_number, self.handed);
         if let Some(last_index) = last_index {
+            if self.is_idle() {
+                self.busy_since_ms = now_ms;
+            }
             self.in_flight.push_back(Batch { number, last_index, hard_state });
         }
         number
@@ -77,12 +88,27 @@ impl Raft {
     /// Everything up to the [`Ready`](super::Ready) with this number is durable.
     pub fn persisted(&mut self, number: u64, now_ms: u64) {
         self.advance_clock(now_ms);
+        let (before, was_storing_vote) = (self.persistence.durable, self.is_storing_vote());
         let Some(last_index) = self.persistence.arrived(number) else { return };
+        let busy_since_ms = std::mem::replace(&mut self.persistence.busy_since_ms, self.now_ms);
+        // The hard state replaces a file: one sync for that, and one for its folder.
+        let syncs = if self.persistence.durable == before { 1 } else { 2 };
+        let sync_ms = (self.now_ms - busy_since_ms) / syncs;
+        self.sync_time.observe(sync_ms, self.now_ms);
+        if was_storing_vote && self.leader_id.is_none() {
+            self.await_votes(sync_ms);
+        }
         self.disk_is_stalled = false;
         self.log.persisted(last_index);
         // The write may have been all that an election or a commit was waiting for.
         self.count_own_vote();
         self.advance_commit();
+    }
+
+    /// Whether the term or the vote is not durable yet.
+    pub(super) fn is_storing_vote(&self) -> bool {
+        let durable = self.persistence.durable;
+        (durable.term, durable.vote) != (self.hard.term, self.hard.vote)
     }
 
     /// Whether this member's vote for itself in this term is durable.

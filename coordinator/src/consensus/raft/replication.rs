@@ -20,6 +20,9 @@ impl Raft {
         let index = self.log.last_index() + 1;
         let time_ms = self.log.last_time_ms().map_or(time_ms, |last_ms| last_ms.max(time_ms));
         self.log.push(Entry { index, term: self.hard.term, time_ms, kind, payload });
+        if let Some(leading) = &mut self.leading {
+            leading.timed_entry.get_or_insert((index, self.now_ms));
+        }
         index
     }
 
@@ -198,6 +201,11 @@ impl Raft {
             return;
         }
         let Some(before) = self.log.commit_to(index) else { return };
+        if let Some(leading) = &mut self.leading
+            && let Some((_, since_ms)) = leading.timed_entry.take_if(|(timed, _)| *timed <= index)
+        {
+            leading.commit_time.observe(self.now_ms - since_ms, self.now_ms);
+        }
         let membership_index = self.memberships.newest().0;
         if membership_index > before && membership_index <= self.log.commit() {
             self.membership_committed();
@@ -207,6 +215,10 @@ impl Raft {
     /// The connection to a member is lost, and with it all messages in flight.
     pub(crate) fn peer_unreachable(&mut self, peer: MemberId) {
         let now_ms = self.now_ms;
+        if self.election_timer.awaited == Some(peer) {
+            // That is no pause, so it is not worth waiting for.
+            self.election_timer.campaigns_from_ms = 0;
+        }
         if let Some(progress) = self.progress_of(peer) {
             match &mut progress.state {
                 ProgressState::Replicate { .. } => {

@@ -100,10 +100,11 @@ impl Raft {
         }
     }
 
-    /// On the leader: whether a possible successor has entries on disk that this member has not.
-    pub(crate) fn is_outrun(&self) -> bool {
-        let mut others = self.leading.iter().flat_map(|leading| &leading.progress);
-        others.any(|(id, other)| other.matched > self.log.durable() && self.may_succeed(*id))
+    /// On the leader: the most that a possible successor has on disk, if this member has less.
+    pub(crate) fn outrun_to(&self) -> Option<u64> {
+        let others = self.leading.iter().flat_map(|leading| &leading.progress);
+        let matched = others.filter(|(id, _)| self.may_succeed(**id)).map(|(_, it)| it.matched);
+        matched.max().filter(|matched| *matched > self.log.durable())
     }
 
     /// A flush takes too long: transfers leadership to another member. This member starts no

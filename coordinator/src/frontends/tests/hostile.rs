@@ -40,6 +40,7 @@ async fn a_version_that_is_not_spoken_is_told() {
     let member = TestMember::start().await;
     let mut stream = TcpStream::connect(member.address).await.unwrap();
     let hello = encode_message(&ClientHello {
+        accepts_progress: false,
         digest: None,
         version_min: 2,
         version_max: 7,

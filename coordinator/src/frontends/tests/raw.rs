@@ -95,6 +95,7 @@ impl RawClient {
         stream.write_all(&PREAMBLE).await.unwrap();
         let client_name = "test".to_owned();
         let hello = ClientHello {
+            accepts_progress: false,
             version_min: 1,
             version_max: 9,
             client_name,

@@ -13,6 +13,7 @@ use super::Arrival;
 use super::jute::{Jute, Reader, put_message};
 use super::messages::{ConnectRequest, ConnectResponse};
 use crate::frontends::connections::ConnectionGuard;
+use crate::frontends::handshake_wait;
 use crate::limits::{HELLO_DEADLINE_MS, PASSWORD_SIZE};
 use crate::requests::{Granted, Opening, Service, SessionQueue};
 use crate::watches::{ConnectionKind, Outbox};
@@ -68,8 +69,12 @@ where
     let outbox = Outbox::new(service.outboxes());
     // Old clients do not send this field, and do not expect it in the reply.
     let read_only_reply = |is_read_only| request.read_only.map(|_| is_read_only);
-    let opened = if service.ensemble().leader_id().is_some() {
-        service.open_session(opening, outbox.clone()).await
+    let is_cut_off = service.is_leaderless() && !service.ensemble().is_led();
+    let opened = if service.ensemble().leader_id().is_some() && !is_cut_off {
+        tokio::select! {
+            opened = handshake_wait::open_session(service, opening, outbox.clone()) => opened,
+            () = until_given_up(&mut stream, &mut read) => return Ok(None),
+        }
     } else if !service.is_leaderless() {
         // There is no leader, but not for long yet: an election may have just begun. The client can
         // find out sooner than this member whether another member has a leader.
@@ -114,6 +119,20 @@ where
             Ok(None)
         }
     }
+}
+
+/// Completes if the client closes its connection while slow disks hold up the reply.
+async fn until_given_up<S: AsyncRead + Unpin>(stream: &mut S, read: &mut BytesMut) {
+    // A script may send all its requests and close its side at once.
+    const PATIENCE: Duration = Duration::from_secs(1);
+    const READ_AHEAD_MAX: usize = 64 * 1024;
+    tokio::time::sleep(PATIENCE).await;
+    while read.len() < READ_AHEAD_MAX {
+        if !stream.read_buf(read).await.is_ok_and(|size| size > 0) {
+            return;
+        }
+    }
+    std::future::pending().await
 }
 
 async fn first_message<S>(stream: &mut S, read: &mut BytesMut) -> io::Result<ConnectRequest>

@@ -6,7 +6,7 @@ use super::*;
 const TIMEOUT_MS: u64 = 5_000;
 
 fn own() -> OwnProposals {
-    OwnProposals::new(MemberId(1), 0, TIMEOUT_MS, 200)
+    OwnProposals::new(MemberId(1), 0, 200)
 }
 
 fn write(number: u64, chain: &WriteChain) -> Proposed {
@@ -19,7 +19,7 @@ fn while_nobody_leads_what_follows_a_write_that_waited_too_long_is_given_up_with
     let (mut own, one, other) = (own(), WriteChain::new(), WriteChain::new());
     own.add(vec![write(1, &one)], 0);
     own.add(vec![write(2, &other), write(3, &one)], 3_000);
-    own.expire(TIMEOUT_MS);
+    own.expire(TIMEOUT_MS, TIMEOUT_MS);
     assert_eq!(own.take_failed(), [(1, Failure::NotDone), (3, Failure::NotDone)]);
     // The connection does not know about it yet and keeps writing.
     own.add(vec![write(4, &one), write(5, &other)], TIMEOUT_MS);
@@ -34,7 +34,7 @@ fn what_was_sent_after_a_write_that_was_given_up_is_not_sent_again() {
     assert_eq!(own.take_to_forward(1, 0).len(), 1);
     own.add(vec![write(2, &one), write(3, &other)], 3_000);
     assert_eq!(own.take_to_forward(1, 3_000).len(), 1);
-    own.expire(TIMEOUT_MS);
+    own.expire(TIMEOUT_MS, TIMEOUT_MS);
     assert_eq!(own.take_failed(), [(1, Failure::Unknown), (2, Failure::Unknown)]);
     // Another member leads now, and its log has none of them.
     own.committed(2, None);
