@@ -9,6 +9,7 @@
 
 mod bucket;
 mod clients;
+mod disks;
 mod groups;
 mod mirrors;
 mod server;
@@ -28,6 +29,7 @@ use ottla_common::metrics::Durations;
 use ottla_common::net::SharedLimits;
 use ottla_common::process::process_metrics::ProcessMetrics;
 use ottla_common::protected_mode::ProtectedMode;
+use ottla_common::tasks;
 use ottla_common::types::TopicPartition;
 use ottla_metadata::limits::{METRICS_GROUP_SERIES_MAX, METRICS_PARTITION_SERIES_MAX};
 use ottla_protocol::ApiKey;
@@ -52,10 +54,13 @@ pub(crate) struct BrokerPages {
     /// The broker epoch; `None` while this broker is not registered.
     pub broker_epoch: watch::Receiver<Option<i64>>,
     pub connections: SharedLimits,
+    /// Every limit that can refuse a connection.
+    pub connection_limits: Vec<SharedLimits>,
     pub requests: MemoryBudget,
     pub protected_mode: Arc<ProtectedMode>,
     /// Whether this broker has joined a cluster with a controller since it started.
     pub has_joined: AtomicBool,
+    pub role_check: Arc<tokio::sync::Mutex<()>>,
     pub coordinators: CoordinatorSurvey,
 }
 
@@ -73,12 +78,18 @@ impl BrokerPages {
     }
 
     /// Whether a broker that has joined its cluster can still serve.
-    fn serves(&self) -> Result<(), String> {
+    async fn serves(&self) -> Result<(), String> {
         // `Some` only if the session with the coordinators may have expired.
         let Some(silence) = self.parts.admin.silence() else { return Ok(()) };
         let mut led = self.parts.replicas.all();
-        led.retain(|partition| partition.is_leader());
-        if led.is_empty() || led.iter().any(|partition| partition.leads_for_sure()) {
+        // A change of a role may wait for the disk. So may only one check at a time.
+        let turn = Arc::clone(&self.role_check).lock_owned().await;
+        let leads = tasks::spawn_blocking(move || {
+            let _turn = turn;
+            led.retain(|partition| partition.is_leader());
+            led.is_empty() || led.iter().any(|partition| partition.leads_for_sure())
+        });
+        if leads.await.unwrap_or(false) {
             return Ok(());
         }
         Err(format!(
@@ -100,6 +111,10 @@ impl Pages for BrokerPages {
         let mut text = String::new();
         text::encode(&mut text, &registry)?;
         Ok(text)
+    }
+
+    fn disk_metrics(&self) -> Option<String> {
+        disks::alone(&self.parts)
     }
 
     fn health(&self) -> Result<(), String> {
@@ -137,6 +152,7 @@ impl Pages for BrokerPages {
         let logs = self.parts.replicas.logs().problems();
         full.chain(logs)
             .chain(troubles::slow_disks(&self.parts))
+            .chain(self.connection_limits.iter().filter_map(SharedLimits::recent_refusal))
             .chain(silence)
             .chain(self.coordinators.warnings())
             .chain(problems)
@@ -151,7 +167,7 @@ impl Pages for BrokerPages {
             // Checked only until it first succeeds: a broker that loses the coordinators or the
             // controller later can still serve the partitions that it leads.
             if self.has_joined.load(Ordering::Acquire) {
-                return self.serves();
+                return self.serves().await;
             }
             self.joined()?;
             self.has_joined.store(true, Ordering::Release);
@@ -199,13 +215,13 @@ impl Figures {
         let parts = &pages.parts;
         let metrics = &parts.metrics;
         let mut partitions = partitions(parts);
-        // Counting may wait for the disk.
-        let mut lags = ottla_common::tasks::block_in_place(|| lags(parts));
+        let mut lags = lags(parts);
         let left_out = partitions.len().saturating_sub(METRICS_PARTITION_SERIES_MAX)
             + lags.len().saturating_sub(METRICS_GROUP_SERIES_MAX);
         partitions.truncate(METRICS_PARTITION_SERIES_MAX);
         lags.truncate(METRICS_GROUP_SERIES_MAX);
         let mut gauges = gauges(pages);
+        gauges.extend(disks::gauges(parts));
         gauges.extend(transactions::gauges(parts));
         gauges.extend(share::gauges(parts));
         gauges.extend(bucket::gauges(parts));
@@ -310,8 +326,6 @@ fn gauges(pages: &BrokerPages) -> Vec<GaugeFigure> {
     let all = image.topics.values().flat_map(|topic| &topic.partitions);
     let offline = all.filter(|partition| partition.leader.is_none()).count();
     let dirs = parts.replicas.logs().dirs();
-    let offline_dirs = dirs.iter().filter(|dir| dir.offline_reason().is_some()).count();
-    let full_dirs = dirs.iter().filter(|dir| dir.space().is_short()).count();
     let is_controller = image.controller == Some(parts.broker_id);
     let size: u64 = held.iter().map(|partition| partition.figures().size_bytes).sum();
     let registered = pages.broker_epoch.borrow().is_some();
@@ -345,14 +359,6 @@ fn gauges(pages: &BrokerPages) -> Vec<GaugeFigure> {
             { held.iter().filter(|partition| partition.keeps_committed()).count() as f64 },
         ),
         ("offline_partitions", "Partitions in the cluster without a leader", offline as f64),
-        ("offline_log_dirs", "Log directories that have failed", offline_dirs as f64),
-        ("full_log_dirs", "Log directories on full disks", full_dirs as f64),
-        ("stalled_log_dirs", "Log directories on disks that hang", {
-            dirs.iter().filter(|dir| dir.health().is_stalled()).count() as f64
-        }),
-        ("slow_log_dirs", "Log directories whose syncs take a second or more", {
-            dirs.iter().filter(|dir| dir.health().slow_sync_ms().is_some()).count() as f64
-        }),
         ("log_size_bytes", "Size of all logs", size as f64),
         ("trash_size_bytes", "Size of the discarded records in the trash", {
             dirs.iter().map(|dir| dir.trash().size_bytes()).sum::<u64>() as f64

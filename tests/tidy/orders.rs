@@ -40,7 +40,7 @@ const COMMON: Order = &[
     ("placement", &["types"]),
     ("protected_mode", &["log_throttle"]),
     ("tls", &["config", "log_throttle", "problems", "shutdown"]),
-    ("http", &["metrics", "net", "protected_mode", "mac", "http_client"]),
+    ("http", &["metrics", "net", "protected_mode", "mac", "http_client", "tasks"]),
     ("http_client", &["tls"]),
     ("jwt", &["mac", "tls"]),
     ("oidc", &["clock", "http_client", "jwt", "net", "scram", "tasks"]),

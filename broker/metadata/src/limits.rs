@@ -76,6 +76,10 @@ pub const CLOSING_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a request for the end of a log waits until records written with `acks=1` are committed.
 pub const TAIL_COMMIT_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// What a write to an internal topic may take in addition while a disk is slow: four syncs of 5 s.
+/// With the default timeouts it stays below the 30 s for which clients wait.
+pub const SLOW_COMMIT_TIME: Duration = Duration::from_secs(20);
+
 /// Requests larger than this must have a valid header before memory is reserved for the rest.
 pub const UNCHECKED_FRAME_SIZE_MAX: usize = 64 * 1024;
 

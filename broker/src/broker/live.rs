@@ -61,6 +61,12 @@ pub(crate) struct ListenerLimits {
 }
 
 impl ListenerLimits {
+    /// Every limit that can refuse a connection.
+    pub(super) fn connection_limits(&self) -> Vec<SharedLimits> {
+        let own = self.each.values().map(|own| &own.connections);
+        [&self.connections, &self.descriptors.clients].into_iter().chain(own).cloned().collect()
+    }
+
     /// Applies the connection limits and creation rates of single listeners. The broker-wide
     /// creation rate caps each listener separately, not their sum.
     fn limit_each(&self, network: &NetworkConfig) {

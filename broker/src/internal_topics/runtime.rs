@@ -8,14 +8,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_common::clock::Clock;
+use ottla_common::cluster_tree::DiskCondition;
 use ottla_common::shutdown::Shutdown;
 use ottla_common::tasks;
 use ottla_machine::{Now, Producer, StateMachine, Ticket, TopicChanges, TurnOf};
 use ottla_metadata::image::{MetadataImage, TopicChange};
+use ottla_metadata::limits::SLOW_COMMIT_TIME;
 use ottla_metadata::watcher::ImageHandle;
 use ottla_protocol::compression::Compression;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::records::BatchOptions;
+use ottla_storage::dir::log_dirs::LogDir;
 use ottla_storage::log::producers::verification::FirstWrite;
 use parking_lot::RwLock;
 use tokio::sync::Semaphore;
@@ -112,7 +115,7 @@ impl<M: StateMachine> Runtime<M> {
         partition: i32,
         look: impl FnOnce(&M) -> T,
     ) -> Result<UncommittedReply<T>, ErrorCode> {
-        self.shard(partition)?.read(self.settings.commit_timeout, look)
+        self.shard(partition)?.read(self.commit_timeout(), look)
     }
 
     /// Ends a transaction in a partition: appends its marker and applies it to the machine, in one
@@ -126,7 +129,7 @@ impl<M: StateMachine> Runtime<M> {
         partition: i32,
         marker: TransactionMarker,
     ) -> Result<UncommittedReply<()>, ErrorCode> {
-        self.shard(partition)?.append_marker(marker, self.settings.commit_timeout)
+        self.shard(partition)?.append_marker(marker, self.commit_timeout())
     }
 
     /// Checks, before a turn in a transaction, whether the transaction's coordinator has to confirm
@@ -179,6 +182,15 @@ impl<M: StateMachine> Runtime<M> {
         }
     }
 
+    /// While a disk of the cluster is slow, a commit may take longer than its timeout. To give up
+    /// would only make the client write the same again.
+    fn commit_timeout(&self) -> Duration {
+        let is_slow = |dir: &Arc<LogDir>| dir.health().condition() != DiskCondition::Healthy;
+        let has_slow_disk = !self.image.load().log_reports.disks.is_empty()
+            || self.replicas.logs().dirs().iter().any(is_slow);
+        self.settings.commit_timeout + if has_slow_disk { SLOW_COMMIT_TIME } else { Duration::ZERO }
+    }
+
     fn turn_context(&self) -> TurnContext<'_> {
         TurnContext {
             now: self.now(),
@@ -187,7 +199,7 @@ impl<M: StateMachine> Runtime<M> {
                 compression: self.settings.compression,
                 ..BatchOptions::default()
             },
-            commit_timeout: self.settings.commit_timeout,
+            commit_timeout: self.commit_timeout(),
         }
     }
 

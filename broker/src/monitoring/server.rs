@@ -1,17 +1,30 @@
-//! Starts the HTTP server of a broker.
+//! Starts the HTTP server of a broker. It has a thread of its own, since a disk that hangs may hold
+//! all workers that serve requests.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use ottla_common::http::monitoring::HttpAccess;
+use ottla_common::http::monitoring::{HttpAccess, serve};
 use ottla_common::net::{ConnectionLimits, LimitKeys, Listener};
 use ottla_common::protected_mode::HTTP;
 use ottla_common::shutdown::Shutdown;
 use ottla_metadata::config::broker::BrokerConfig;
 use tokio::net::TcpListener;
+use tokio::runtime::{Builder, Runtime};
 
 use super::BrokerPages;
 use crate::error::Error;
+
+/// Stops without waiting for threads that a disk holds, also within another runtime.
+struct MonitoringRuntime(Option<Runtime>);
+
+impl Drop for MonitoringRuntime {
+    fn drop(&mut self) {
+        if let Some(runtime) = self.0.take() {
+            runtime.shutdown_background();
+        }
+    }
+}
 
 /// Serves metrics and health checks if `http.listen` is set.
 pub(crate) async fn start(
@@ -27,19 +40,28 @@ pub(crate) async fn start(
     })?;
     let connections_max = pages.parts.descriptors.monitoring_max;
     let limits = ConnectionLimits { connections_max, ..ConnectionLimits::NONE };
-    let listener = Listener::new(bound, limits, LimitKeys::NONE);
-    let address = listener.local_addr().map_err(Error::Listen)?;
+    let address = bound.local_addr().map_err(Error::Listen)?;
     let access = HttpAccess::new(config.access.http_token.clone(), address, &pages.protected_mode);
     let access = access.with_tls(config.access.http_key_store.clone());
     let access = access.map_err(|error| Error::Config(format!("TLS of http.listen: {error}")))?;
     if let Some(acceptor) = access.acceptor() {
         pages.parts.metrics.certificates.watch(HTTP, acceptor, &pages.parts.problems, background);
     }
-    background.spawn(ottla_common::http::monitoring::serve(
-        listener,
-        Arc::new(pages),
-        access,
-        background.clone(),
-    ));
+    let bound = bound.into_std().map_err(Error::Listen)?;
+    let mut builder = Builder::new_multi_thread();
+    let runtime = builder.worker_threads(1).thread_name("monitoring").enable_all().build();
+    let runtime = runtime.map_err(Error::Listen)?;
+    let (handle, runtime) = (runtime.handle().clone(), MonitoringRuntime(Some(runtime)));
+    let serving = {
+        let _entered = handle.enter();
+        let bound = TcpListener::from_std(bound).map_err(Error::Listen)?;
+        let listener = Listener::new(bound, limits, LimitKeys::NONE);
+        background.spawn(serve(listener, Arc::new(pages), access, background.clone()))
+    };
+    background.spawn(async move {
+        // A panic has been logged.
+        let _ = serving.await;
+        drop(runtime);
+    });
     Ok(Some(address))
 }

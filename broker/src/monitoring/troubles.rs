@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_common::cluster_tree::DiskCondition;
 use ottla_common::quantities::some_of;
 use ottla_common::tasks;
 use ottla_metadata::ensemble::survey;
@@ -33,15 +34,23 @@ pub(super) fn faults(parts: &Parts) -> Vec<String> {
             faults.push(format!("the disk of log directory {path} is full"));
         }
     }
-    let (image, mut offline) = (parts.image.load(), Vec::new());
+    // From the image, since a disk may hold the locks of the partitions.
+    let (image, mut offline, mut short) = (parts.image.load(), Vec::new(), Vec::new());
     for topic in image.topics.values() {
-        let leaderless = topic.partitions.iter().enumerate().filter(|(_, it)| it.leader.is_none());
-        offline.extend(leaderless.map(|(number, _)| format!("{}-{number}", topic.name)));
+        for (number, state) in (0..).zip(&topic.partitions) {
+            let name = || format!("{}-{number}", topic.name);
+            let lacks_replicas = || {
+                let held = parts.replicas.partition(&topic.name, number);
+                held.is_ok_and(|held| state.isr.len() < held.settings().min_insync)
+            };
+            match state.leader {
+                None => offline.push(name()),
+                Some(leader) if leader == parts.broker_id && lacks_replicas() => short.push(name()),
+                Some(_) => {}
+            }
+        }
     }
     faults.extend(listed("partitions are offline, without a leader", &offline));
-    let mut short = parts.replicas.all();
-    short.retain(|it| it.isr().is_some_and(|isr| isr.len() < it.settings().min_insync));
-    let short: Vec<String> = short.iter().map(|it| it.topic_partition().to_string()).collect();
     faults.extend(listed("partitions have too few replicas in sync for acks=all", &short));
     faults
 }
@@ -52,7 +61,14 @@ fn listed(what: &str, names: &[String]) -> Option<String> {
 
 pub(super) fn slow_disks(parts: &Parts) -> impl Iterator<Item = String> {
     parts.replicas.logs().dirs().iter().filter_map(|dir| {
-        let (path, seconds) = (dir.path().display(), dir.health().slow_sync_ms()? as f64 / 1000.0);
+        let path = dir.path().display();
+        if dir.health().condition() == DiskCondition::Recovering {
+            return Some(format!(
+                "the disk of log directory {path} works again: its replicas rejoin and lead once \
+                 that has lasted"
+            ));
+        }
+        let seconds = dir.health().slow_sync_ms()? as f64 / 1000.0;
         Some(format!("the disk of log directory {path} is slow: syncs take {seconds:.1} s"))
     })
 }

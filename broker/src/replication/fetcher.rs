@@ -8,7 +8,7 @@
 //! The last fetch for a partition tells the old leader that another one was elected. The old leader
 //! may be cut off from the coordinators and not know.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -76,7 +76,16 @@ pub(crate) struct Fetcher {
     assignments: Mutex<Assignments>,
     /// Wakes the task when `assignments` may have something to tell the leader.
     news: Notify,
+    /// The partitions whose new log start offsets are not on disk yet, and a signal for them.
+    trimmed: Mutex<BTreeMap<Key, Trimmed>>,
+    has_trimmed: Notify,
     warnings: LogThrottle,
+}
+
+struct Trimmed {
+    partition: Arc<Partition>,
+    leader_epoch: i32,
+    log_start_offset: i64,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -110,8 +119,15 @@ struct Session {
 
 impl Fetcher {
     pub(crate) fn new(leader: BrokerId, fetching: Arc<Fetching>) -> Arc<Self> {
-        let (assignments, warnings) = (Mutex::default(), LogThrottle::new(WARNED_EVERY));
-        Arc::new(Self { leader, fetching, assignments, news: Notify::new(), warnings })
+        Arc::new(Self {
+            leader,
+            fetching,
+            assignments: Mutex::default(),
+            news: Notify::new(),
+            trimmed: Mutex::default(),
+            has_trimmed: Notify::new(),
+            warnings: LogThrottle::new(WARNED_EVERY),
+        })
     }
 
     pub(crate) fn follow(self: &Arc<Self>, partition: &Arc<Partition>, leader_epoch: i32) {
@@ -141,6 +157,13 @@ impl Fetcher {
 
     /// Fetches until shutdown.
     pub(crate) async fn run(self: Arc<Self>, shutdown: Shutdown) {
+        tokio::select! {
+            () = self.fetch_until(shutdown) => {}
+            () = self.keep_writing_starts() => {}
+        }
+    }
+
+    async fn fetch_until(&self, shutdown: Shutdown) {
         loop {
             tokio::select! {
                 () = shutdown.stopped() => return,
@@ -301,35 +324,49 @@ impl Fetcher {
         if session.id == NO_SESSION && response.session_id != NO_SESSION {
             (session.id, session.epoch) = (response.session_id, 1);
         }
-        let mut trimmed = Vec::new();
         for topic in response.responses {
             for data in topic.partitions {
                 let key = (topic.topic_id, data.partition_index);
                 let followed = self.assignments.lock().answered(key, number);
                 let Some((partition, leader_epoch)) = followed else { continue };
-                if partition.is_stalled() {
+                let is_stalled = partition.is_stalled();
+                // Anything but an append may need a sync, which would hold up all partitions.
+                let only_appends = data.error_code == 0 && data.diverging_epoch.epoch < 0;
+                if is_stalled && !(only_appends && partition.follows_in_memory()) {
                     let backoff = self.fetching.rules.backoff;
                     self.assignments.lock().failed(key, backoff, Instant::now());
                     continue;
                 }
+                let log_start_offset = if only_appends { data.log_start_offset } else { 0 };
                 self.take_partition(&partition, leader_epoch, data);
-                if partition.log().has_unwritten_start() {
-                    trimmed.push(partition);
+                if partition.lacks_start(log_start_offset) {
+                    let trimmed = Trimmed { partition, leader_epoch, log_start_offset };
+                    self.trimmed.lock().insert(key, trimmed);
+                    self.has_trimmed.notify_one();
                 }
             }
-        }
-        if !trimmed.is_empty() {
-            tasks::block_in_place(|| self.write_starts(&trimmed));
         }
         Ok(())
     }
 
+    /// Runs beside the fetches, which must not wait for a sync.
+    async fn keep_writing_starts(self: &Arc<Self>) {
+        loop {
+            self.has_trimmed.notified().await;
+            let fetcher = Arc::clone(self);
+            // After a panic, the next response names the partitions again.
+            let _ = tasks::spawn_blocking(move || fetcher.write_starts()).await;
+            self.news.notify_one();
+        }
+    }
+
     /// Brings new log start offsets to disk, so that the next request can report them.
-    fn write_starts(&self, partitions: &[Arc<Partition>]) {
-        for partition in partitions {
-            let (key, backoff) = (key_of(partition), self.fetching.rules.backoff);
-            match partition.write_start() {
-                Ok(()) => self.assignments.lock().touch(key),
+    fn write_starts(&self) {
+        let trimmed = std::mem::take(&mut *self.trimmed.lock());
+        for (key, Trimmed { partition, leader_epoch, log_start_offset }) in trimmed {
+            let backoff = self.fetching.rules.backoff;
+            match partition.take_start(leader_epoch, log_start_offset) {
+                Ok(()) | Err(FollowError::NotFollowing(_)) => self.assignments.lock().touch(key),
                 Err(_) => self.assignments.lock().failed(key, backoff, Instant::now()),
             }
         }

@@ -44,6 +44,8 @@ pub struct AppendRequest {
     /// 0, 1 or -1 (all).
     pub acks: i16,
     pub verification: Verification,
+    /// The batch may open a transaction with sequence numbers of one that has ended.
+    pub may_reuse_sequence: bool,
 }
 
 /// The end of a transaction, as the transaction coordinator orders it.

@@ -82,7 +82,13 @@ fn append_one(log: &Log) {
     builder.append(1, None, Some(b"v"), &[]).unwrap();
     let origin = AppendOrigin::Client;
     let verification = Verification::NotNeeded;
-    let append = LeaderAppend { leader_epoch: 0, origin, now_ms: 1, verification };
+    let append = LeaderAppend {
+        leader_epoch: 0,
+        origin,
+        now_ms: 1,
+        verification,
+        may_reuse_sequence: false,
+    };
     log.append_as_leader(builder.build().unwrap(), append).unwrap();
 }
 

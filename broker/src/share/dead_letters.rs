@@ -219,8 +219,12 @@ async fn produce(
         && let partition = surroundings.replicas.partition(&topic.name, number)?
         && partition.route(image, false) == Route::Append
     {
-        let request =
-            AppendRequest { records, acks: ACKS_ALL, verification: Verification::NotNeeded };
+        let request = AppendRequest {
+            records,
+            acks: ACKS_ALL,
+            verification: Verification::NotNeeded,
+            may_reuse_sequence: false,
+        };
         let appended = partition.append(request).map_err(|refused| refused.code)?;
         let deadline = Instant::now() + Duration::from_millis(PRODUCE_TIMEOUT_MS.into());
         return Ok(partition

@@ -10,6 +10,7 @@ use futures_util::future::join_all;
 use ottla_common::backoff::Backoff;
 use ottla_common::types::{BrokerId, SHARE_GROUP_STATE, TopicId};
 use ottla_metadata::image::MetadataImage;
+use ottla_metadata::limits::SLOW_COMMIT_TIME;
 use ottla_metadata::watcher::ImageHandle;
 use ottla_protocol::ErrorCode;
 use ottla_share::coordinator::StateCall;
@@ -211,7 +212,10 @@ impl StateClient {
         let Some(first) = attempts.first() else { return Vec::new() };
         let calls: Vec<_> = attempts.iter().map(|it| (it.key.id, it.call)).collect();
         let request = C::request(&first.key.group_id, &calls);
-        let response = match timeout(ANSWER_TIMEOUT, self.peers.send(broker, &request)).await {
+        let has_slow_disk = !self.image.load().log_reports.disks.is_empty();
+        let patience =
+            ANSWER_TIMEOUT + if has_slow_disk { SLOW_COMMIT_TIME } else { Duration::ZERO };
+        let response = match timeout(patience, self.peers.send(broker, &request)).await {
             Ok(Ok(response)) => response,
             Ok(Err(error)) => {
                 debug!(%broker, %error, "cannot call a share coordinator");

@@ -13,6 +13,9 @@
 //! protected mode admits (peers on this machine, or all if `insecure.listeners` names HTTP). Only
 //! the socket's address counts, never a header such as `X-Forwarded-For`. No request changes
 //! anything. With a key store, the port speaks only TLS.
+//!
+//! Warnings and metrics may need locks that a call to a disk holds. They are gathered on other
+//! threads, and a page that would wait for them shows what it has.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -22,6 +25,8 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use hyper::{Method, StatusCode};
 use prometheus_client::encoding::{MetricEncoder, NoLabelSet};
+use tokio::sync::Semaphore;
+use tokio::time::{sleep, timeout};
 
 use super::{Credentials, Handler, Hosts, HttpRequest, HttpResponse, ServerOptions};
 use crate::config::Secret;
@@ -30,11 +35,22 @@ use crate::metrics::{BOUNDS_MICROS, Durations};
 use crate::net::Listener;
 use crate::protected_mode::{self, GuardedListener, PeerGuard, ProtectedMode};
 use crate::shutdown::Shutdown;
+use crate::tasks;
 use crate::text::printable;
 use crate::tls::{Acceptor, AcceptorOptions, Store, TlsError};
 
 /// The time limit of a readiness check.
 const READY_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long `/health` waits for the warnings. Liveness probes give up after a second.
+const WARNINGS_TIMEOUT: Duration = Duration::from_millis(500);
+const NO_WARNINGS: &str = "the warnings cannot be read now: the server is busy or waits for a disk";
+
+/// How often a scrape that is still waiting asks for [`Pages::disk_metrics`].
+const METRICS_PATIENCE: Duration = Duration::from_secs(1);
+
+/// The threads that may wait for a disk on behalf of each page.
+const THREADS_PER_PAGE: usize = 2;
 
 /// The content of the pages, which each server provides. An `Err` says why the server is not
 /// healthy or not ready.
@@ -42,10 +58,16 @@ pub trait Pages: Send + Sync + 'static {
     /// All metrics in Prometheus text format.
     fn metrics(&self) -> Result<String, fmt::Error>;
 
+    /// The metrics of the disks alone, if one of them may be holding up the others. Must not block.
+    fn disk_metrics(&self) -> Option<String> {
+        None
+    }
+
+    /// Must not block.
     fn health(&self) -> Result<(), String>;
 
     /// Why writes fail although the process serves. `/health` then says `degraded` instead of `ok`,
-    /// but keeps its status: a restart by a liveness probe would not help.
+    /// but keeps its status: a restart by a liveness probe would not help. Must not block.
     fn faults(&self) -> Vec<String> {
         Vec::new()
     }
@@ -105,12 +127,14 @@ pub fn serve(
         body_size_max: 64 << 10,
         idle_timeout: None,
     };
-    super::serve(listener, Arc::new(Monitor { pages, access }), options, shutdown)
+    super::serve(listener, Arc::new(Monitor::new(pages, access)), options, shutdown)
 }
 
 struct Monitor {
     pages: Arc<dyn Pages>,
     access: HttpAccess,
+    metrics_threads: Arc<Semaphore>,
+    warnings_threads: Arc<Semaphore>,
 }
 
 impl Handler for Monitor {
@@ -120,6 +144,49 @@ impl Handler for Monitor {
 }
 
 impl Monitor {
+    fn new(pages: Arc<dyn Pages>, access: HttpAccess) -> Self {
+        let threads = || Arc::new(Semaphore::new(THREADS_PER_PAGE));
+        Self { pages, access, metrics_threads: threads(), warnings_threads: threads() }
+    }
+
+    /// `None` if `read` panics.
+    async fn gather<T: Send + 'static>(
+        &self,
+        threads: &Arc<Semaphore>,
+        read: fn(&dyn Pages) -> T,
+    ) -> Option<T> {
+        let (pages, thread) = (Arc::clone(&self.pages), Arc::clone(threads).acquire_owned().await);
+        let reading = tasks::spawn_blocking(move || {
+            let _thread = thread;
+            read(&*pages)
+        });
+        reading.await.ok()
+    }
+
+    async fn metrics(&self) -> Result<String, fmt::Error> {
+        let of_disks = async {
+            loop {
+                sleep(METRICS_PATIENCE).await;
+                if let Some(text) = self.pages.disk_metrics() {
+                    return text;
+                }
+            }
+        };
+        tokio::select! {
+            all = self.gather(&self.metrics_threads, |pages| pages.metrics()) => {
+                all.unwrap_or(Err(fmt::Error))
+            }
+            text = of_disks => Ok(text),
+        }
+    }
+
+    async fn warnings(&self) -> Vec<String> {
+        self.pages.refresh().await;
+        let reading = self.gather(&self.warnings_threads, |pages| pages.warnings());
+        let read = timeout(WARNINGS_TIMEOUT, reading).await.ok().flatten();
+        read.unwrap_or_else(|| vec![NO_WARNINGS.to_owned()])
+    }
+
     fn is_trusted(&self, request: &HttpRequest) -> bool {
         let Some(token) = &self.access.token else { return request.is_admitted };
         request.credentials().is_some_and(|credentials| {
@@ -154,7 +221,7 @@ impl Monitor {
         let (status, body) = match request.path().as_slice() {
             _ if !is_read => (StatusCode::METHOD_NOT_ALLOWED, "GET only\n".to_owned()),
             ["metrics"] if !is_trusted => return self.refusal(request),
-            ["metrics"] => match self.pages.metrics() {
+            ["metrics"] => match self.metrics().await {
                 Ok(text) => return HttpResponse::new(StatusCode::OK, METRICS, text),
                 Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")),
             },
@@ -167,16 +234,13 @@ impl Monitor {
                         false => "degraded\n".to_owned(),
                     };
                 }
-                if is_trusted {
-                    self.pages.refresh().await;
-                }
-                for warning in if is_trusted { self.pages.warnings() } else { Vec::new() } {
+                for warning in if is_trusted { self.warnings().await } else { Vec::new() } {
                     body.push_str(&format!("warning: {}\n", printable(&warning)));
                 }
                 (status, body)
             }
             ["ready"] => {
-                let proof = tokio::time::timeout(READY_TIMEOUT, self.pages.readiness()).await;
+                let proof = timeout(READY_TIMEOUT, self.pages.readiness()).await;
                 verdict(proof.unwrap_or_else(|_| Err("the readiness check timed out".to_owned())))
             }
             _ => (StatusCode::NOT_FOUND, "/metrics, /health, /ready\n".to_owned()),
@@ -234,7 +298,7 @@ mod tests {
         let token = token.map(|token| Secret::new(token.to_owned()));
         let address = "0.0.0.0:1".parse().unwrap();
         let access = HttpAccess::new(token, address, &ProtectedMode::default());
-        Monitor { pages: Arc::new(Ailing), access }
+        Monitor::new(Arc::new(Ailing), access)
     }
 
     /// A request from another machine.

@@ -74,7 +74,12 @@ struct Site {
 
 impl Site {
     async fn start(log_dirs: usize) -> Self {
+        Self::with_durability(log_dirs, "disk").await
+    }
+
+    async fn with_durability(log_dirs: usize, durability: &str) -> Self {
         let properties = [
+            ("acks.all.durability", durability),
             ("log.dir.stall.timeout.ms", "1200"),
             ("http.listen", "127.0.0.1:0"),
             // Nothing else may move a leader or shrink an ISR.
@@ -230,5 +235,32 @@ async fn nothing_moves_while_all_disks_hang() {
     assert_eq!(first_partition(&stalled), first_partition(&hung));
     drop(injected);
     delivery.await.unwrap();
+    site.brokers.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn writes_to_the_page_cache_continue_while_all_syncs_hang() {
+    let site = Site::with_durability(1, "page-cache").await;
+    let leader = site.brokers.broker(1).parts().replicas.logs().clone();
+    let leader = leader.log(&TopicPartition::new(TOPIC, 0)).unwrap();
+    leader.flush().unwrap();
+    let injected = site.inject(Fault::SyncsHang, site.brokers.folder(1).parent().unwrap().into());
+    // The followers get a new log start offset, which they sync.
+    leader.move_start(1).unwrap();
+    for _ in 0..3 {
+        site.write(0).await;
+    }
+    for id in 1..=3 {
+        let logs = site.brokers.broker(id).parts().replicas.logs().clone();
+        let log = logs.log(&TopicPartition::new(TOPIC, 0)).unwrap();
+        tokio::task::spawn_blocking(move || log.flush());
+    }
+    let are_stalled = |image: &MetadataImage| {
+        let topic = image.topic(TOPIC).unwrap().id;
+        (1..=3).all(|id| image.disk_of(BrokerId(id), topic, 0).is_stalled())
+    };
+    site.brokers.broker(2).parts().image.wait_until(TIMEOUT, are_stalled).await.unwrap();
+    site.write(0).await;
+    drop(injected);
     site.brokers.stop().await;
 }

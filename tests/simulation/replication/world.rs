@@ -20,6 +20,7 @@ mod faults;
 mod invariants;
 mod mirror;
 mod proof;
+mod slowness;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -347,6 +348,8 @@ pub(crate) struct ReplicationWorld {
     faults_until: u64,
     /// Producers write until then.
     writes_until: u64,
+    /// `replica.lag.time.max.ms`.
+    lag_time_max: u64,
     rates: FaultRates,
     /// Links, from sender to receiver, that deliver nothing. -1 is the coordinator.
     cut: BTreeSet<(i32, i32)>,
@@ -429,6 +432,7 @@ impl Simulation for ReplicationWorld {
             is_calm: seed.is_multiple_of(CALM_SEEDS),
             faults_until,
             writes_until: faults_until + 1_500,
+            lag_time_max: LAG,
             rates: FaultRates::draw(&mut rng),
             cut: BTreeSet::new(),
             next_value: 0,
@@ -453,7 +457,11 @@ impl Simulation for ReplicationWorld {
     fn run(&mut self) -> Result<(), BrokenInvariant> {
         self.run_until(self.faults_until + 3_000)?;
         self.check_end()?;
-        if self.mirror.is_some() { Ok(()) } else { self.end_badly() }
+        if self.mirror.is_some() {
+            return Ok(());
+        }
+        self.slow_down()?;
+        self.end_badly()
     }
 
     fn trace_lines(&self) -> &[String] {

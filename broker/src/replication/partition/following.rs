@@ -162,9 +162,28 @@ impl Partition {
             // A log start beyond this replica's high watermark is ignored; a later response repeats
             // it. The fetcher brings the starts of all its partitions to disk together.
             self.note_leader_start(log_start_offset);
-            self.log().move_start(log_start_offset)?;
+            // Beyond what is synced, it takes a sync, which is for `take_start` if nobody waits.
+            if self.needs_disk() || log_start_offset <= self.log().offsets().synced {
+                self.log().move_start(log_start_offset)?;
+            }
             Ok(appended?)
         })
+    }
+
+    /// Whether [`Partition::take_start`] has work with this log start offset of the leader.
+    pub(crate) fn lacks_start(&self, offset: i64) -> bool {
+        let (log, offsets) = (self.log(), self.log().offsets());
+        log.has_unwritten_start() || (offsets.start < offset && offset <= offsets.high_watermark)
+    }
+
+    /// Brings the leader's log start offset to disk. Waits for syncs.
+    pub(crate) fn take_start(&self, leader_epoch: i32, offset: i64) -> Result<(), FollowError> {
+        if offset > self.log().offsets().synced {
+            // Before the role is locked.
+            self.log().flush()?;
+        }
+        self.following(leader_epoch, || Ok(self.log().move_start(offset).map(drop)?))?;
+        Ok(self.log().write_start()?)
     }
 
     fn append_new(&self, records: Bytes, leader_epoch: i32) -> Result<(), AppendError> {

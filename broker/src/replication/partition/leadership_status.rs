@@ -145,7 +145,7 @@ mod tests {
         let mut builder = BatchBuilder::new(BatchOptions::default());
         builder.append(1, None, Some(b"v"), &[]).unwrap();
         let (records, verification) = (builder.build().unwrap(), Verification::NotNeeded);
-        let request = AppendRequest { records, acks, verification };
+        let request = AppendRequest { records, acks, verification, may_reuse_sequence: false };
         partition.append(request).map(|done| done.base_offset).map_err(|refused| refused.code)
     }
 

@@ -22,6 +22,11 @@ impl Partition {
         self.log.load().dir().health().is_stalled()
     }
 
+    /// Whether a follower on a stalled disk still takes records: nobody waits for its syncs.
+    pub(crate) fn follows_in_memory(&self) -> bool {
+        !self.needs_disk() && !self.log.load().dir().health().are_writes_stuck()
+    }
+
     /// Runs an append. If it may hang, the worker first hands its other tasks to another thread.
     pub(super) fn append_watched(
         &self,

@@ -56,9 +56,12 @@ impl LogDir {
     /// Writes before it syncs: on a frozen file system only writes hang.
     fn probe(&self) -> io::Result<()> {
         let path = self.path().join(PROBE_FILE);
+        self.health().set_probe_writing(true);
         let file = self.file_system().open(&path)?;
         file.keep_open();
-        let written = file.write_all_at(&[0; SECTOR_BYTES], 0).and_then(|()| file.sync_data());
+        let written = file.write_all_at(&[0; SECTOR_BYTES], 0);
+        self.health().set_probe_writing(false);
+        let written = written.and_then(|()| file.sync_data());
         self.file_system().remove(&path).and(written)
     }
 }

@@ -21,6 +21,8 @@ pub struct DirHealth {
     is_stalled: AtomicBool,
     are_appends_stuck: AtomicBool,
     is_probing: AtomicBool,
+    /// From the start of a probe until its sync.
+    is_probe_writing: AtomicBool,
     has_probe_ended: AtomicBool,
 }
 
@@ -59,6 +61,16 @@ impl DirHealth {
     /// Whether an append has hung for the timeout. Another one would hang too.
     pub fn are_appends_stuck(&self) -> bool {
         self.are_appends_stuck.load(Ordering::Relaxed)
+    }
+
+    /// Whether not only syncs hang, but also writes to the page cache.
+    pub fn are_writes_stuck(&self) -> bool {
+        self.are_appends_stuck()
+            || (self.is_stalled() && self.is_probe_writing.load(Ordering::Relaxed))
+    }
+
+    pub(super) fn set_probe_writing(&self, is_writing: bool) {
+        self.is_probe_writing.store(is_writing, Ordering::Relaxed);
     }
 
     /// Returns the judge after this look, and the age of the oldest call to the disk.
@@ -107,6 +119,7 @@ impl DirHealth {
     }
 
     pub(super) fn end_probe(&self, has_run: bool) {
+        self.set_probe_writing(false);
         self.has_probe_ended.fetch_or(has_run, Ordering::Relaxed);
         self.is_probing.store(false, Ordering::Release);
     }

@@ -46,6 +46,8 @@ pub struct DiskJudge {
     since_probe_ms: u64,
     /// For how long nothing has been wrong.
     calm_ms: u64,
+    /// For how long it has neither stalled nor been full. Being slow is no relapse.
+    working_ms: u64,
     recovery_ms: u64,
     /// While all syncs are slow: how long the last took, and the time from the first to the last.
     slow_sync_ms: Option<u64>,
@@ -67,8 +69,9 @@ impl DiskJudge {
         let DiskSigns { elapsed_ms, call_age_ms, has_probe_ended, is_full, .. } = signs;
         self.observe_syncs(signs);
         self.since_probe_ms = if has_probe_ended { 0 } else { self.since_probe_ms + elapsed_ms };
-        let silent_ms =
-            call_age_ms.min(self.since_probe_ms).max(call_age_ms / SINGLE_CALL_TIMEOUTS);
+        // The pause between two probes is not the disk's doing.
+        let probing_ms = self.since_probe_ms.saturating_sub(timeout_ms / PROBE_DIVISOR);
+        let silent_ms = call_age_ms.min(probing_ms).max(call_age_ms / SINGLE_CALL_TIMEOUTS);
         let seen = match silent_ms {
             _ if silent_ms / HUNG_TIMEOUTS >= timeout_ms => DiskCondition::Hung,
             _ if silent_ms >= timeout_ms => DiskCondition::Stalled,
@@ -77,17 +80,20 @@ impl DiskJudge {
             _ => DiskCondition::Healthy,
         };
         self.calm_ms = if seen == DiskCondition::Healthy { self.calm_ms + elapsed_ms } else { 0 };
+        self.working_ms = if seen.is_failing() { 0 } else { self.working_ms + elapsed_ms };
         let was_unfit = self.condition.is_unfit();
         if seen.is_failing() && !was_unfit {
             let longest_ms = timeout_ms.saturating_mul(RECOVERY_TIMEOUTS_MAX);
             self.recovery_ms = self.recovery_ms.saturating_mul(2).clamp(timeout_ms, longest_ms);
-        } else if self.calm_ms / MEMORY_TIMEOUTS >= timeout_ms {
+        } else if self.working_ms / MEMORY_TIMEOUTS >= timeout_ms {
             self.recovery_ms = 0;
         }
         self.condition = match self.condition {
             _ if seen.is_failing() => seen,
-            _ if was_unfit && self.calm_ms < self.recovery_ms => DiskCondition::Recovering,
-            DiskCondition::Slow if self.calm_ms < timeout_ms => DiskCondition::Slow,
+            _ if was_unfit && self.working_ms < self.recovery_ms => DiskCondition::Recovering,
+            DiskCondition::Slow | DiskCondition::Recovering if self.calm_ms < timeout_ms => {
+                DiskCondition::Slow
+            }
             _ => seen,
         };
     }
@@ -135,13 +141,17 @@ mod tests {
         changes
     }
 
+    fn idle_judge() -> DiskJudge {
+        DiskJudge { since_probe_ms: TIMEOUT_MS, ..DiskJudge::default() }
+    }
+
     fn hanging(call_age_ms: u64) -> DiskSigns {
         DiskSigns { call_age_ms, ..DiskSigns::default() }
     }
 
     #[test]
     fn a_disk_that_fails_again_has_to_recover_for_longer() {
-        let mut judge = DiskJudge::default();
+        let mut judge = idle_judge();
         let calm = |_| DiskSigns::default();
         let full = |_| DiskSigns { is_full: true, ..DiskSigns::default() };
         let changes = watch(&mut judge, 20_000, hanging);
@@ -154,6 +164,14 @@ mod tests {
     }
 
     #[test]
+    fn pauses_that_are_tolerated_before_a_stall_do_not_prolong_the_recovery() {
+        let mut judge = idle_judge();
+        assert_eq!(watch(&mut judge, 8000, hanging), [(1500, Slow), (6000, Stalled)]);
+        let pausing = |now_ms: u64| hanging((now_ms % 5000).saturating_sub(3000));
+        assert_eq!(watch(&mut judge, 60_000, pausing), [(250, Recovering), (6000, Slow)]);
+    }
+
+    #[test]
     fn a_long_call_is_no_stall_while_probes_return_unless_it_never_ends() {
         let probed = |now_ms| DiskSigns { has_probe_ended: true, ..hanging(now_ms) };
         let changes = watch(&mut DiskJudge::default(), 70_000, probed);
@@ -161,8 +179,18 @@ mod tests {
     }
 
     #[test]
+    fn a_call_with_several_slow_syncs_is_no_stall() {
+        // A probe takes 5 s, and is noticed and begun again with some delay.
+        let probed = |now_ms: u64| DiskSigns {
+            has_probe_ended: now_ms.is_multiple_of(6250),
+            ..hanging(now_ms)
+        };
+        assert_eq!(watch(&mut DiskJudge::default(), 20_000, probed), [(2000, Slow)]);
+    }
+
+    #[test]
     fn slow_syncs_are_named_when_they_last_and_stall_nothing() {
-        let mut judge = DiskJudge::default();
+        let mut judge = idle_judge();
         let slow = |now_ms: u64| DiskSigns {
             sync_ms: now_ms.is_multiple_of(3000).then_some(3000),
             ..hanging(now_ms % 3000)

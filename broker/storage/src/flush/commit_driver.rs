@@ -102,7 +102,13 @@ mod tests {
         let has_fired = loop {
             let mut batch = BatchBuilder::new(BatchOptions::default());
             batch.append(0, None, Some(b"v"), &[]).unwrap();
-            let append = LeaderAppend { leader_epoch: 0, origin, now_ms: 0, verification };
+            let append = LeaderAppend {
+                leader_epoch: 0,
+                origin,
+                now_ms: 0,
+                verification,
+                may_reuse_sequence: false,
+            };
             log.append_as_leader(batch.build().unwrap(), append).unwrap();
             logs.flusher().request(&log);
             if let Ok(has_fired) = has_fired.recv_timeout(Duration::from_millis(5)) {

@@ -30,7 +30,7 @@ impl ReplicationWorld {
         };
         let round = IsrRound {
             now_ms: now,
-            lag_time_max_ms: LAG,
+            lag_time_max_ms: self.lag_time_max,
             is_welcome: &is_welcome,
             keeps_eligible: true,
         };
