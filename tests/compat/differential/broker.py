@@ -6,7 +6,8 @@ answers of two brokers can be equal.
 
 import struct
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from typing import TypeVar
 
@@ -21,6 +22,8 @@ INIT_PRODUCER_ID, ADD_PARTITIONS_TO_TXN, END_TXN, DESCRIBE_TRANSACTIONS = 22, 24
 PARTITIONS = range(3)
 TRANSACTION_TIMEOUT_MS = 900_000
 UNLIMITED = 1 << 20
+# One for each round of a sequence.
+OLDER_CONNECTIONS = 40
 
 ERRORS = {
     -1: "UNKNOWN_SERVER_ERROR",
@@ -33,6 +36,7 @@ ERRORS = {
     15: "COORDINATOR_NOT_AVAILABLE",
     16: "NOT_COORDINATOR",
     18: "RECORD_LIST_TOO_LARGE",
+    19: "NOT_ENOUGH_REPLICAS",
     45: "OUT_OF_ORDER_SEQUENCE_NUMBER",
     46: "DUPLICATE_SEQUENCE_NUMBER",
     47: "INVALID_PRODUCER_EPOCH",
@@ -93,15 +97,23 @@ class Broker:
     def __init__(self, address: str, topic: str) -> None:
         self.address = address
         self.topic = topic
+        self._older = [Connection(address) for _ in range(OLDER_CONNECTIONS)]
         self._connection = Connection(address)
         self._producer_ids: list[int] = []
 
     def close(self) -> None:
-        self._connection.close()
+        for connection in [*self._older, self._connection]:
+            connection.close()
 
-    def reconnect(self) -> None:
-        self._connection.close()
-        self._connection = Connection(self.address)
+    @contextmanager
+    def on_older_connection(self) -> Iterator[None]:
+        """Uses one that the client has given up. Each is older than those that were used before."""
+        current, self._connection = self._connection, self._older.pop()
+        try:
+            yield
+        finally:
+            self._connection.close()
+            self._connection = current
 
     def create_topic(self, configs: dict[str, int]) -> None:
         topic = string(self.topic) + struct.pack(">ih", len(PARTITIONS), 1) + structs([])

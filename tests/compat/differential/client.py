@@ -57,7 +57,7 @@ class Exchange:
     result: str = ""
     # Whether the batch was appended. None for requests to the coordinator.
     stored: bool | None = None
-    # Whether the connection has refused reused sequence numbers of this producer and partition before.
+    # Whether this producer has had reused sequence numbers refused in this partition, or a request refused in part.
     is_after_reuse: bool = field(default=False, compare=False)
 
     @property
@@ -73,7 +73,7 @@ class Exchange:
 class Violation:
     kind: str
     detail: str
-    # Kafka does the same, and no answer would suit every client.
+    # No broker can avoid it.
     is_inevitable: bool = False
 
 
@@ -86,10 +86,6 @@ class Client:
         self.exchanges: list[Exchange] = []
         self.violations: list[Violation] = []
         self._reused: set[tuple[int, int, int]] = set()
-
-    def reconnect(self) -> None:
-        self.broker.reconnect()
-        self._reused.clear()
 
     def add_producer(self, protocol: Protocol) -> None:
         transactional_id = f"{self.broker.topic}-{len(self.producers)}" if protocol.is_transactional else None
@@ -148,6 +144,9 @@ class Client:
                 if not exchanges[-1].is_acknowledged:
                     refused.add(partition)
                 self._check(exchanges[-1], [each.offset for each in log if each == batch], offset)
+        for request, answer in zip(requests, answers, strict=True):
+            if len(request) > 1 and any(error != "NONE" for error, _offset in answer.values()):
+                self._reused |= {(batch.producer_id, batch.epoch, partition) for partition, batch in request.items()}
         self.exchanges += exchanges
         return exchanges
 
@@ -167,8 +166,6 @@ class Client:
             fault = "stores twice"
         elif exchange.stored and exchange.subject == Situation.OVERTAKING:
             fault = "stores out of order"
-            # The refused batch was too large. Some clients split it, others give it up and count on.
-            is_inevitable = True
         else:
             return
         self.violations.append(Violation(f"{fault}: {exchange.subject}", exchange.request, is_inevitable))

@@ -163,7 +163,10 @@ def _kind(kafka: Exchange, ottla: Exchange) -> str:
         if ottla.error == REUSED and (is_old or ottla.is_after_reuse):
             return "Ottla refuses: reused sequence numbers, or a batch behind them"
         if ottla.stored and is_old and ottla.is_after_reuse:
-            return "Ottla stores: reused sequence numbers, sent again after the refusal"
+            return "Ottla stores: reused sequence numbers, sent again after a refusal"
+    is_unknown = ottla.subject in (Situation.OVERTAKING, Situation.UNKNOWN_PRODUCER)
+    if is_unknown and ottla.error == "NOT_ENOUGH_REPLICAS":
+        return "Ottla asks for a retry: batch of an unknown producer behind one that was too large"
     if kafka.error == "NONE" and not ottla.is_acknowledged and kafka.subject == Situation.ENDED:
         return f"Ottla refuses: {kafka.subject}"
     outcomes = f"Kafka {kafka.outcome}, Ottla {ottla.outcome}" if kafka.outcome != ottla.outcome else "another result"

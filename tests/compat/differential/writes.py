@@ -83,9 +83,8 @@ def _retry(step: Step, candidates: list[Batch]) -> None:
         return produce(step)
     # A late retry arrives when its transaction has ended and no other has begun.
     is_late = step.producer.protocol.adds_partitions and step.random.random() < 0.3
-    # Clients retry on a new connection, because they have lost the answer with the old one.
-    step.client.reconnect()
-    step.client.produce(step.producer, {step.partition: step.random.choice(candidates)}, add_partitions=not is_late)
+    with step.client.broker.on_older_connection():
+        step.client.produce(step.producer, {step.partition: step.random.choice(candidates)}, add_partitions=not is_late)
 
 
 def restart_sequence(step: Step) -> None:
