@@ -124,6 +124,8 @@ pub struct Raft {
     memberships: Memberships,
     persistence: Persistence,
     sync_time: SyncTime,
+    /// Measured while it leads, and kept for its next term. It follows the others' disks too.
+    commit_time: SyncTime,
     /// The log matches that of this term's leader up to this index.
     verified: u64,
     /// The highest commit index that a leader has announced. It may be beyond this member's log.
@@ -153,8 +155,6 @@ struct Leading {
     elected_ms: u64,
     /// The entry whose commit is being timed, and when it was appended.
     timed_entry: Option<(u64, u64)>,
-    /// It follows the disks of the others too.
-    commit_time: SyncTime,
     /// The number of the newest round of heartbeats.
     round: u64,
     /// Whether to send a round of heartbeats immediately.
@@ -205,6 +205,7 @@ impl Raft {
             memberships,
             persistence: Persistence::new(hard_state),
             sync_time: SyncTime::default(),
+            commit_time: SyncTime::default(),
             receiving: None,
             now_ms,
             random: fastrand::Rng::with_seed(seed),

@@ -125,9 +125,12 @@ impl Raft {
             // Asks who the members are: the leader may be one that this member does not know.
             self.greet();
         }
+        // Responses wait for writes too. If those end together, all would win their pre-votes.
+        let is_disk_free =
+            !self.is_storing_vote() && (self.persistence.is_idle() || self.is_lone_voter());
         if !self.may_campaign() {
             self.end_campaign();
-        } else if !self.is_storing_vote() && self.now_ms >= self.election_timer.campaigns_from_ms {
+        } else if is_disk_free && self.now_ms >= self.election_timer.campaigns_from_ms {
             self.ask_for_pre_votes();
         }
     }

@@ -15,7 +15,7 @@ use ottla_common::types::MemberId;
 
 use super::progress::ProgressState;
 use super::read_index::PendingReads;
-use super::sync_time::{ELECTION_SYNCS, SyncTime};
+use super::sync_time::{ELECTION_SYNCS, SYNC_MAX_MS};
 use super::{EntryKind, Leading, MessageKind, Raft, Standing, quorum};
 
 /// Identifies a heartbeat. Its response repeats this.
@@ -34,7 +34,6 @@ pub(crate) fn new_leading(first_index: u64, previous_term: u64, now_ms: u64) -> 
         previous_term,
         elected_ms: now_ms,
         timed_entry: None,
-        commit_time: SyncTime::default(),
         round: 0,
         round_wanted: true,
         heartbeat_due_ms: now_ms,
@@ -46,9 +45,9 @@ pub(crate) fn new_leading(first_index: u64, previous_term: u64, now_ms: u64) -> 
 
 impl Raft {
     pub(super) fn tick_leader(&mut self) {
-        let Some(leading) = &self.leading else { return };
-        let sync_ms = self.sync_time.ms(self.now_ms).max(leading.commit_time.ms(self.now_ms));
-        if self.is_cut_off(ELECTION_SYNCS * sync_ms) {
+        let sync_ms = self.sync_time.ms(self.now_ms).max(self.commit_time.ms(self.now_ms));
+        // The first slow sync counts before it ends.
+        if self.is_cut_off(ELECTION_SYNCS * sync_ms.max(self.busy_ms().min(SYNC_MAX_MS))) {
             return self.become_follower(self.hard.term);
         }
         self.time_disks_again(sync_ms);
@@ -67,7 +66,7 @@ impl Raft {
         let Some(leading) = &self.leading else { return };
         let is_idle = leading.timed_entry.is_none() && leading.transfer.is_none();
         let is_slow = ELECTION_SYNCS * sync_ms > self.config.election_timeout_ms;
-        if is_idle && is_slow && leading.commit_time.is_due(self.now_ms) {
+        if is_idle && is_slow && self.commit_time.is_due(self.now_ms) {
             self.append_own(EntryKind::Blank, Bytes::new(), 0);
         }
     }

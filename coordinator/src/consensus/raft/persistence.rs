@@ -105,6 +105,11 @@ impl Raft {
         self.advance_commit();
     }
 
+    /// For how long the disk has been busy with its current write.
+    pub(super) fn busy_ms(&self) -> u64 {
+        if self.persistence.is_idle() { 0 } else { self.now_ms - self.persistence.busy_since_ms }
+    }
+
     /// Whether the term or the vote is not durable yet.
     pub(super) fn is_storing_vote(&self) -> bool {
         let durable = self.persistence.durable;

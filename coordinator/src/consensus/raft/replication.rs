@@ -204,7 +204,7 @@ impl Raft {
         if let Some(leading) = &mut self.leading
             && let Some((_, since_ms)) = leading.timed_entry.take_if(|(timed, _)| *timed <= index)
         {
-            leading.commit_time.observe(self.now_ms - since_ms, self.now_ms);
+            self.commit_time.observe(self.now_ms - since_ms, self.now_ms);
         }
         let membership_index = self.memberships.newest().0;
         if membership_index > before && membership_index <= self.log.commit() {

@@ -756,3 +756,15 @@ fn elections_are_quick_again_when_idle_disks_have_recovered() {
     world.run_for(3_000, TICK_MS);
     assert_ne!(world.leaders.values().next_back(), Some(&leader));
 }
+
+#[test]
+fn syncs_that_end_together_do_not_split_the_vote() {
+    let mut world = World { loss: false, ..World::new(3, 1) };
+    world.run_for(5_000, TICK_MS);
+    let (term, leader) = world.leaders.pop_last().unwrap();
+    world.nodes.get_mut(&leader).unwrap().raft.propose(vec![Bytes::new()], 0).unwrap();
+    world.run_for(100, 5_000);
+    world.nodes.get_mut(&leader).unwrap().raft.become_follower(term);
+    world.run_for(30_000, 5_000);
+    assert_eq!(world.leaders.keys().next_back(), Some(&(term + 1)));
+}
