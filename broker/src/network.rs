@@ -88,6 +88,7 @@ pub struct ClientSoftware {
 pub struct ConnectionInfo {
     /// Unique among the connections of its listener.
     pub id: u64,
+    pub opened_at: Instant,
     pub peer: SocketAddr,
     pub listener: Arc<str>,
     pub protocol: SecurityProtocol,
@@ -127,6 +128,7 @@ impl ConnectionInfo {
     pub fn new(id: u64, peer: SocketAddr, listener: Arc<str>, protocol: SecurityProtocol) -> Self {
         Self {
             id,
+            opened_at: Instant::now(),
             peer,
             listener,
             protocol,

@@ -215,7 +215,10 @@ async fn numbers_of_an_ended_transaction_are_refused_until_the_client_sends_them
     // KafkaJS keeps its epoch, and takes the numbers back. Its connection may have been closed.
     producer.client = node.client().await.unwrap();
     assert_eq!(producer.add_partition("t").await, ErrorCode::None);
+    let earlier = std::mem::replace(&mut producer.client, node.client().await.unwrap());
     assert_eq!(producer.produce(11, "refused", 0).await, ErrorCode::UnknownProducerId, "a copy");
+    producer.client = earlier;
+    assert_eq!(producer.produce(11, "late", 0).await, ErrorCode::UnknownProducerId);
     producer.client = node.client().await.unwrap();
     assert_eq!(producer.produce(11, "stored", 0).await, ErrorCode::None);
     assert_eq!(producer.produce(11, "stored", 0).await, ErrorCode::None, "a retry");

@@ -229,9 +229,9 @@ fn act(
             Route::Append => match sequenced.and_then(|it| it.held_back(&context, &partition)) {
                 Some(error) => Err(error.into()),
                 None => {
-                    let (taken_back, id) = (&context.parts.taken_back, context.connection.id);
-                    let may_reuse_sequence =
-                        transactional.is_some_and(|batch| taken_back.allows(batch, id));
+                    let taken_back = &context.parts.taken_back;
+                    let may_reuse_sequence = transactional
+                        .is_some_and(|batch| taken_back.allows(batch, &context.connection));
                     let request = AppendRequest { records, acks, verification, may_reuse_sequence };
                     let appended = append(&context, &partition, request);
                     let is_used = appended.as_ref().err().is_none_or(|it| it.code == REUSED);
@@ -315,7 +315,7 @@ fn note_used(context: &Context, batches: Vec<Sequenced>, response: &ProduceRespo
         && entries(response).any(|entry| is_final(ErrorCode::from_code(entry.error_code)));
     for batch in batches {
         match has_failed {
-            true => context.parts.taken_back.note(batch, context.connection.id),
+            true => context.parts.taken_back.note(batch, &context.connection),
             false => context.parts.taken_back.forget(batch),
         }
     }

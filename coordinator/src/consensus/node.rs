@@ -380,7 +380,8 @@ impl RaftNode {
         // A client that leaves because its ping got no answer has not died.
         if !disconnected.is_empty() && !self.is_led() {
             let waiting = self.touches.unconfirmed();
-            let have_failed = now_ms >= self.led_at_ms + self.config.request_timeout_ms;
+            let have_failed = self.touches.failed_at_ms >= Some(self.led_at_ms)
+                || now_ms >= self.led_at_ms + self.config.request_timeout_ms;
             disconnected.retain(|left| !have_failed && !waiting.contains(&left.session_id));
         }
         self.touches.add(sessions, disconnected);

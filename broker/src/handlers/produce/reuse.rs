@@ -3,16 +3,18 @@
 //! KafkaJS takes back the numbers of all partitions of a request if one of them fails, and keeps
 //! its epoch. The log refuses numbers of an ended transaction, since the batch may be a late copy
 //! from it, so that client would be refused for ever. But after a failed request, a batch with the
-//! same first number is no late copy if it comes on the same connection, or on a newer one with
-//! other contents.
+//! same first number is no late copy if it comes on the same connection, or with other contents on
+//! one that was opened afterwards.
 
 use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use super::refusals::Sequenced;
+use crate::network::ConnectionInfo;
 
-/// The most batches that a broker remembers, at about 30 bytes each. A client whose entry is lost
+/// The most batches that a broker remembers, at about 50 bytes each. A client whose entry is lost
 /// has one more transaction refused.
 const BATCHES_MAX: usize = 16_384;
 
@@ -22,13 +24,14 @@ pub(crate) struct TakenBack(Mutex<BTreeMap<u64, Sent>>);
 
 struct Sent {
     connection_id: u64,
+    failed_at: Instant,
     base_sequence: i32,
     crc: u32,
 }
 
 impl TakenBack {
     /// Notes a batch of a request of which some part has failed.
-    pub(super) fn note(&self, batch: Sequenced, connection_id: u64) {
+    pub(super) fn note(&self, batch: Sequenced, connection: &ConnectionInfo) {
         let Sequenced { stream, base_sequence, crc, .. } = batch;
         let mut batches = self.0.lock();
         if batches.len() >= BATCHES_MAX {
@@ -36,14 +39,15 @@ impl TakenBack {
             let next = batches.range(stream..).next().or_else(|| batches.first_key_value());
             next.map(|(key, _)| *key).and_then(|key| batches.remove(&key));
         }
-        batches.insert(stream, Sent { connection_id, base_sequence, crc });
+        let (connection_id, failed_at) = (connection.id, Instant::now());
+        batches.insert(stream, Sent { connection_id, failed_at, base_sequence, crc });
     }
 
-    pub(super) fn allows(&self, batch: Sequenced, connection_id: u64) -> bool {
+    pub(super) fn allows(&self, batch: Sequenced, connection: &ConnectionInfo) -> bool {
         self.0.lock().get(&batch.stream).is_some_and(|sent| {
-            let is_other = connection_id > sent.connection_id && batch.crc != sent.crc;
+            let is_other = connection.opened_at > sent.failed_at && batch.crc != sent.crc;
             sent.base_sequence == batch.base_sequence
-                && (connection_id == sent.connection_id || is_other)
+                && (connection.id == sent.connection_id || is_other)
         })
     }
 

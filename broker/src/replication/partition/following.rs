@@ -162,8 +162,8 @@ impl Partition {
             // A log start beyond this replica's high watermark is ignored; a later response repeats
             // it. The fetcher brings the starts of all its partitions to disk together.
             self.note_leader_start(log_start_offset);
-            // Beyond what is synced, it takes a sync, which is for `take_start` if nobody waits.
-            if self.needs_disk() || log_start_offset <= self.log().offsets().synced {
+            // This may wait for a sync, so with page-cache durability it is left to `take_start`.
+            if self.needs_disk() {
                 self.log().move_start(log_start_offset)?;
             }
             Ok(appended?)

@@ -25,6 +25,8 @@ pub(crate) struct Touches {
     /// When the last report was sent.
     sent_ms: u64,
     done: Vec<(u64, bool)>,
+    /// When a confirmation has last waited in vain.
+    pub failed_at_ms: Option<u64>,
 }
 
 #[derive(Debug, Default)]
@@ -67,6 +69,7 @@ impl Touches {
             next_number: first_number,
             sent_ms: 0,
             done: Vec::new(),
+            failed_at_ms: None,
         }
     }
 
@@ -151,7 +154,10 @@ impl Touches {
         let under_way = self.under_way.as_mut().map(|under_way| &mut under_way.activity.confirms);
         for confirms in under_way.into_iter().chain([&mut self.activity.confirms]) {
             let late = confirms.extract_if(.., |confirm| is_late(confirm));
-            self.done.extend(late.map(|confirm| (confirm.id, false)));
+            for confirm in late {
+                self.done.push((confirm.id, false));
+                self.failed_at_ms = Some(now_ms);
+            }
         }
     }
 
