@@ -93,6 +93,8 @@ def wait_difference(fetch: Fetch, answered: list[bool], answer: dict[int, Fetche
         case = "from above the last stable offset"
     elif any(has_more(partition, fetched) for partition, fetched in answer.items()):
         case = "with more records than one response takes"
+    elif fetch.partition_max_bytes < fetch.min_bytes and any(fetched.batches for fetched in answer.values()):
+        case = "above partition_max_bytes, with records"
     elif fetch.min_bytes > fetch.max_bytes:
         case = "above max_bytes"
     else:

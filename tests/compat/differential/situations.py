@@ -33,7 +33,8 @@ def classify(batch: Batch, log: list[Batch], is_behind_refused: bool) -> Situati
     if own and batch.epoch < own[-1].epoch:
         return Situation.OLD_EPOCH
     remembered = batches_of(log, batch.producer_id, batch.epoch)[-BATCHES_REMEMBERED:]
-    for stored in remembered:
+    # The newest counts, if numbers were used again.
+    for stored in reversed(remembered):
         if (stored.sequence, stored.next_sequence) == (batch.sequence, batch.next_sequence):
             has_ended = any(later.is_marker and later.offset > stored.offset for later in own)
             return Situation.ENDED if has_ended else Situation.REMEMBERED
