@@ -10,7 +10,7 @@ here=$(cd "$(dirname "$0")" && pwd)
 . "$here/../../harness/suite.sh"
 use_binaries "${1:-}"
 shift
-clients=(ottla kcat confluent-kafka aiokafka kafka-python-2 kafka-python-3 kafkajs franz-go sarama rdkafka java quix connect)
+clients=(ottla kcat confluent-kafka aiokafka kafka-python-2 kafka-python-3 kafkajs franz-go sarama kafka-go rdkafka java quix connect)
 [ $# = 0 ] || clients=("$@")
 
 on_new_cluster() { PYTHONPATH=$top/tests/harness python3 "$here/cluster.py" "$binaries" "$mode" "$@"; } # COMMAND...
@@ -42,7 +42,7 @@ client() {
         local modules
         modules=$(node_modules "$here/../node") && NODE_PATH=$modules on_new_cluster node "$here/first_calls.js"
         ;;
-    franz-go | sarama)
+    franz-go | sarama | kafka-go)
         GOPATH=$SUITES_DIR/go/path GOCACHE=$SUITES_DIR/go/cache GOFLAGS=-modcacherw \
             go build -C "$here/../logins/go" -o "$SUITES_DIR/go/bootstrap" ./bootstrap &&
             on_new_cluster "$SUITES_DIR/go/bootstrap" "$1"

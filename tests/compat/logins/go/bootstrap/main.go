@@ -1,7 +1,7 @@
-// sarama or franz-go produces, consumes in a group and administers, each with a new client. This belongs to
-// tests/compat/bootstrap, and is here because this module pins both.
+// sarama, franz-go or kafka-go produces, consumes in a group and administers, each with a new client. This belongs to
+// tests/compat/bootstrap, and is here because this module pins the clients.
 //
-// usage: bootstrap sarama|franz-go HOST:PORT,…
+// usage: bootstrap sarama|franz-go|kafka-go HOST:PORT,…
 package main
 
 import (
@@ -80,7 +80,7 @@ func (r *reader) ConsumeClaim(session sarama.ConsumerGroupSession, claim sarama.
 }
 
 func main() {
-	clients := map[string]func([]string, string){"sarama": withSarama, "franz-go": withFranz}
+	clients := map[string]func([]string, string){"sarama": withSarama, "franz-go": withFranz, "kafka-go": withKafkaGo}
 	clients[os.Args[1]](strings.Split(os.Args[2], ","), fmt.Sprint("first-", os.Getpid()))
 }
 
