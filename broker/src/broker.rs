@@ -176,17 +176,25 @@ impl Broker {
         let (registered, lease) = RegistrationLease::new(&client);
         let broker_epoch = lease.broker_epoch();
         let bucket = store.map(|store| Bucket::new(store, &cluster.cluster_id.to_string()));
-        let foundation =
-            Foundation { config: &config, client: &client, logs, dialler, lease, problems, bucket };
+        let endpoints = joining::advertised(&config, &addresses);
+        let foundation = Foundation {
+            config: &config,
+            client: &client,
+            endpoints,
+            logs,
+            dialler,
+            lease,
+            problems,
+            bucket,
+        };
         let Built { parts, limits, seen } = parts::build(foundation, &background).await?;
         logins::start(&parts, &background).await?;
 
         // Join.
-        let endpoints = joining::advertised(&config, &addresses);
         let directories = joining::give_up_lost(
             &parts,
             &kept,
-            endpoints,
+            parts.endpoints.clone(),
             &broker_epoch,
             &coordinator,
             &background,

@@ -21,6 +21,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use ottla_common::coordination::protocol::PREAMBLE;
+use ottla_common::log_throttle::LogThrottle;
 use ottla_common::net::{ConnectionPermit, Listener};
 use ottla_common::protected_mode::PeerGuard;
 use ottla_common::shutdown::Shutdown;
@@ -37,6 +38,8 @@ use crate::login_log::LoginAttempt;
 use crate::requests::Service;
 use crate::tree::Identity;
 use crate::watches::ConnectionKind;
+
+const LOGGED_EVERY: Duration = Duration::from_secs(10);
 
 /// A connection whose protocol is known, and the bytes that were read to find out.
 #[derive(Debug)]
@@ -90,6 +93,7 @@ pub struct FrontEnds {
     kafka: kafka::FrontEnd,
     words: FourLetterWords,
     connections: Connections,
+    without_tls: LogThrottle,
 }
 
 impl FrontEnds {
@@ -99,7 +103,7 @@ impl FrontEnds {
         let kafka = kafka::FrontEnd::new(Arc::clone(&service), listener_name);
         let connections = Connections::default();
         let words = FourLetterWords::new(Arc::clone(&service), connections.clone(), config);
-        Self { service, kafka, words, connections }
+        Self { service, kafka, words, connections, without_tls: LogThrottle::new(LOGGED_EVERY) }
     }
 
     pub fn service(&self) -> &Arc<Service> {
@@ -163,10 +167,10 @@ impl FrontEnds {
         let connection = self.connections.add(peer, acceptor.is_some(), now_ms);
         let login_log = &self.service.options().login_log;
         let attempt = LoginAttempt { host: peer.ip(), mechanism: "x509", user: None };
-        let log_refusal = |error: &HandshakeError| {
-            if let HandshakeError::Refused(reason) = error {
-                login_log.failed(attempt, reason);
-            }
+        let log_refusal = |error: &HandshakeError| match error {
+            HandshakeError::Refused(reason) => login_log.failed(attempt, reason),
+            HandshakeError::Plaintext => self.log_plaintext(peer),
+            HandshakeError::Closed | HandshakeError::Io(_) => {}
         };
         let beginning = async {
             let handshake = Box::pin(handshake(acceptor.as_ref(), judges_later, stream));
@@ -208,6 +212,12 @@ impl FrontEnds {
                 tracing::debug!(%peer, "connection closed: it did not say what it speaks");
                 None
             }
+        }
+    }
+
+    fn log_plaintext(&self, peer: SocketAddr) {
+        if let Some(refused) = self.without_tls.count() {
+            tracing::warn!(%peer, refused, "connection closed: this port expects TLS, and got none");
         }
     }
 

@@ -217,8 +217,24 @@ pub(crate) const BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Maximum size of a Kafka request, in bytes.
 pub(crate) const KAFKA_REQUEST_SIZE_MAX: usize = 64 * 1024;
 
-/// How long a Kafka client may be idle, in milliseconds; the brokers' default.
-pub(crate) const KAFKA_IDLE_MS: u64 = 600_000;
+/// How long a Kafka client for which there is no room may stay to ask for the brokers, in
+/// milliseconds.
+pub(crate) const KAFKA_NO_ROOM_MS: u64 = 2_000;
+
+/// How long a Kafka client's request waits for a broker to start, in milliseconds. Most clients
+/// wait 30 s for a response.
+pub(crate) const KAFKA_BROKER_WAIT_MS: u64 = 25_000;
+
+/// The same for a request of a login, for which Java and librdkafka wait 10 s. Without the wait,
+/// librdkafka makes 20 TLS handshakes a second.
+pub(crate) const KAFKA_LOGIN_WAIT_MS: u64 = 5_000;
+
+/// How often such a request looks for brokers, in milliseconds.
+pub(crate) const KAFKA_BROKER_CHECK_MS: u64 = 250;
+
+/// How long a connection stays open after the brokers have declined it, in milliseconds. They slow
+/// down a client over its quota of connections in the same way (KIP-612).
+pub(crate) const KAFKA_DECLINED_MS: u64 = 1_000;
 
 /// How long a Kafka client may take to send a request or to read a response, in milliseconds.
 pub(crate) const KAFKA_STALL_MS: u64 = 30_000;

@@ -288,7 +288,7 @@ impl Ports {
         // Kafka's clients must leave room for the brokers' sessions. Each also needs a descriptor
         // for its connection to a broker.
         let places = (limits.connections_max / 4).min(files_allowed() / 16).max(1);
-        let per_address = (limits.connections_per_ip_max / 2).max(1);
+        let per_address = (limits.connections_per_ip_max.min(places) / 2).max(1);
         let gateway = config.serves_kafka.then(|| Arc::new(Gateway::new(places, per_address)));
         let has_login = !config.access.logins.schemes.is_empty();
         let mut listeners = Vec::new();

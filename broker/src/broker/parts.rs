@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_bucket::bucket::Bucket;
+use ottla_common::cluster_tree::Endpoint;
 use ottla_common::coordination::client::Client;
 use ottla_common::problems::Problems;
 use ottla_common::shutdown::Shutdown;
@@ -43,6 +44,7 @@ use crate::{groups, sampling, transactions};
 pub(crate) struct Foundation<'a> {
     pub config: &'a Arc<BrokerConfig>,
     pub client: &'a Client,
+    pub endpoints: Vec<Endpoint>,
     pub logs: Arc<LogManager>,
     pub dialler: Dialler,
     pub lease: RegistrationLease,
@@ -63,7 +65,8 @@ pub(crate) async fn build(
     foundation: Foundation<'_>,
     background: &Shutdown,
 ) -> Result<Built, Error> {
-    let Foundation { config, client, logs, dialler, lease, problems, bucket } = foundation;
+    let Foundation { config, client, endpoints, logs, dialler, lease, problems, bucket } =
+        foundation;
     let dynamic = DynamicConfig::new(config.clone());
     // Two pairs of publisher and reader; `Built::seen` explains the difference.
     let ((at_once, seen), (applied, image)) = (image_channel(), image_channel());
@@ -100,11 +103,7 @@ pub(crate) async fn build(
     let callbacks = TreeCallbacks { apply, repair: tree_repair.into_callback() };
     let publishers = Publishers { known: at_once, applied };
     background.spawn(follow(client.clone(), publishers, callbacks, background.clone()));
-    let timeout = Duration::from_millis(u64::from(config.coordinator.connection_timeout_ms));
-    let is_shown = |image: &MetadataImage| image.cluster_id.is_some();
-    let wait = async || image.wait_until(timeout, is_shown).await;
-    let coordinator = CoordinatorWait { client, shutdown: background };
-    coordinator.until_shown("the cluster's metadata", wait).await?;
+    until_first_image(config, &CoordinatorWait { client, shutdown: background }, &image).await?;
     let groups = groups::start(&dynamic, image.clone(), replicas.clone(), background);
     let settings = &config.transactions;
     let transactions = transactions::start(settings, image.clone(), replicas.clone(), background);
@@ -141,6 +140,7 @@ pub(crate) async fn build(
     };
     let mirrors = Mirrors::start(local, peers.for_purpose(Purpose::Mirrors), background);
     let services = Services {
+        endpoints,
         admin,
         producer_ids: Arc::new(ProducerIds::new(client.clone(), config.broker_id, image.clone())),
         groups,
@@ -165,6 +165,17 @@ pub(crate) async fn build(
     let (metrics, replicas) = (parts.metrics.clone(), parts.replicas.clone());
     background.spawn(sampling::run(metrics, replicas, parts.image.clone(), background.clone()));
     Ok(Built { parts, limits, seen })
+}
+
+async fn until_first_image(
+    config: &BrokerConfig,
+    coordinator: &CoordinatorWait<'_>,
+    image: &ImageHandle,
+) -> Result<(), Error> {
+    let timeout = Duration::from_millis(u64::from(config.coordinator.connection_timeout_ms));
+    let is_shown = |image: &MetadataImage| image.cluster_id.is_some();
+    let wait = async || image.wait_until(timeout, is_shown).await;
+    coordinator.until_shown("the cluster's metadata", wait).await.map(drop)
 }
 
 pub(crate) fn for_registry(parts: &Parts) -> RegistryParts {

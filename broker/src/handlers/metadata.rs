@@ -23,6 +23,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_common::cluster_tree::Endpoint;
 use ottla_common::topic_name::is_valid_name;
 use ottla_common::types::{BrokerId, TopicId, is_internal_name};
 use ottla_metadata::image::{PartitionImage, TopicImage};
@@ -130,16 +131,6 @@ async fn create(context: &Context, names: Vec<KafkaString>) -> Created {
 fn respond(context: &Context, request: &MetadataRequest, created: &Created) -> MetadataResponse {
     let image = &context.image;
     let version = context.version();
-    let brokers = image.brokers.values().filter_map(|broker| {
-        let endpoint = context.endpoint(broker)?;
-        Some(MetadataResponseBroker {
-            node_id: broker.id.0,
-            host: endpoint.host.as_str().into(),
-            port: i32::from(endpoint.port),
-            rack: broker.rack.as_deref().map(Into::into),
-            ..MetadataResponseBroker::default()
-        })
-    });
     let view = View { context, request, created };
     let topics = match &request.topics {
         Some(topics) if !(topics.is_empty() && version == 0) => {
@@ -154,7 +145,7 @@ fn respond(context: &Context, request: &MetadataRequest, created: &Created) -> M
     };
     let wants_cluster = request.include_cluster_authorized_operations;
     MetadataResponse {
-        brokers: brokers.collect(),
+        brokers: brokers(context),
         cluster_id: image.cluster_id.as_deref().map(Into::into),
         controller_id: context.controller_id(),
         topics,
@@ -165,6 +156,28 @@ fn respond(context: &Context, request: &MetadataRequest, created: &Created) -> M
         },
         ..MetadataResponse::default()
     }
+}
+
+/// The live brokers. While none is registered, as after all sessions have expired, this one: a
+/// response without brokers makes librdkafka forget its bootstrap servers too, for good.
+fn brokers(context: &Context) -> Vec<MetadataResponseBroker> {
+    let entry = |id: BrokerId, endpoint: &Endpoint, rack: Option<&str>| MetadataResponseBroker {
+        node_id: id.0,
+        host: endpoint.host.as_str().into(),
+        port: i32::from(endpoint.port),
+        rack: rack.map(Into::into),
+        ..MetadataResponseBroker::default()
+    };
+    let live = context.image.brokers.values().filter_map(|broker| {
+        Some(entry(broker.id, context.endpoint(broker)?, broker.rack.as_deref()))
+    });
+    let mut brokers: Vec<_> = live.collect();
+    if brokers.is_empty() {
+        let (parts, listener) = (&context.parts, &*context.connection.listener);
+        let own = parts.endpoints.iter().find(|endpoint| endpoint.listener == listener);
+        brokers.extend(own.map(|own| entry(parts.broker_id, own, parts.config.rack.as_deref())));
+    }
+    brokers
 }
 
 struct View<'a> {

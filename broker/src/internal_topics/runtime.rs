@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_common::clock::Clock;
-use ottla_common::cluster_tree::DiskCondition;
 use ottla_common::shutdown::Shutdown;
 use ottla_common::tasks;
 use ottla_machine::{Now, Producer, StateMachine, Ticket, TopicChanges, TurnOf};
@@ -185,8 +184,8 @@ impl<M: StateMachine> Runtime<M> {
     /// While a disk of the cluster is slow, a commit may take longer than its timeout. To give up
     /// would only make the client write the same again.
     fn commit_timeout(&self) -> Duration {
-        let is_slow = |dir: &Arc<LogDir>| dir.health().condition() != DiskCondition::Healthy;
-        let has_slow_disk = !self.image.load().log_reports.disks.is_empty()
+        let is_slow = |dir: &Arc<LogDir>| dir.health().condition().may_delay();
+        let has_slow_disk = self.image.load().log_reports.has_slow_disk()
             || self.replicas.logs().dirs().iter().any(is_slow);
         self.settings.commit_timeout + if has_slow_disk { SLOW_COMMIT_TIME } else { Duration::ZERO }
     }

@@ -11,8 +11,9 @@ use prometheus_client::registry::Registry;
 use super::GaugeFigure;
 use crate::handlers::shared::context::Parts;
 
-/// A disk on which a call has waited this long is taken for the cause of a late scrape.
-const HOLDS_UP_FROM_MS: u64 = 1_000;
+/// A disk on which a call has waited this long is taken for the cause of a late scrape. With
+/// syncs of 5 s the whole page still arrives, and Prometheus waits for 10 s.
+const HOLDS_UP_FROM_MS: u64 = 6_000;
 
 pub(super) fn gauges(parts: &Parts) -> [GaugeFigure; 4] {
     let dirs = parts.replicas.logs().dirs();

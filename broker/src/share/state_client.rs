@@ -212,7 +212,7 @@ impl StateClient {
         let Some(first) = attempts.first() else { return Vec::new() };
         let calls: Vec<_> = attempts.iter().map(|it| (it.key.id, it.call)).collect();
         let request = C::request(&first.key.group_id, &calls);
-        let has_slow_disk = !self.image.load().log_reports.disks.is_empty();
+        let has_slow_disk = self.image.load().log_reports.has_slow_disk();
         let patience =
             ANSWER_TIMEOUT + if has_slow_disk { SLOW_COMMIT_TIME } else { Duration::ZERO };
         let response = match timeout(patience, self.peers.send(broker, &request)).await {

@@ -30,6 +30,11 @@ impl DiskCondition {
         matches!(self, Self::Stalled | Self::Hung)
     }
 
+    /// Whether writes to it may take long. A full disk refuses them at once.
+    pub fn may_delay(self) -> bool {
+        !matches!(self, Self::Healthy | Self::Full)
+    }
+
     /// Whether it stores no records now.
     pub fn is_failing(self) -> bool {
         self >= Self::Stalled

@@ -24,7 +24,7 @@ pub enum ClientError {
     NoBootstrapServer { reason: String },
     /// The connection failed before the response arrived. The broker may or may not have executed
     /// the request.
-    #[error("lost the connection to {address} during a {api} request: {reason}")]
+    #[error("lost the connection to {address} during the {api} request: {reason}")]
     Disconnected { address: String, api: &'static str, reason: String },
     /// The broker may or may not have executed the request.
     #[error("{api} request to {address} timed out after {timeout_ms} ms")]

@@ -117,6 +117,10 @@ impl SharedLimits {
         self.0.counted.lock().counts
     }
 
+    pub fn open_from(&self, ip: IpAddr) -> usize {
+        self.0.counted.lock().open_per_ip.get(&ip.to_canonical()).copied().unwrap_or(0)
+    }
+
     /// A sentence for `/health`, if a connection was refused lately.
     pub fn recent_refusal(&self) -> Option<String> {
         let (at, Refusal { reason, key, limit }) = self.0.counted.lock().last_refusal?;

@@ -1,27 +1,31 @@
 //! Connections of Kafka clients that have the ensemble in their `bootstrap.servers`.
 //!
-//! The member hands such a connection over to a broker (`gateway`), and from then on only carries
-//! its bytes (`relay`). Login, ACLs and all APIs are the broker's. The client gets a listener with
-//! its own security protocol: the port shows whether it uses TLS, and its first request after
-//! ApiVersions whether it uses SASL.
+//! The member chooses a broker's listener for such a connection (`routes`), hands it over
+//! (`gateway`), and from then on only carries its bytes (`relay`). Login, ACLs and all APIs are the
+//! broker's.
 //!
-//! No broker may take the client: none is alive, all are of a release without handovers, or this
+//! While no broker runs, the client waits for one, and then its connection is reset.
+//!
+//! Brokers may run that cannot take the client: they are of a release without handovers, or this
 //! member cannot reach the addresses that they advertise. A client that the member serves without a
 //! login then gets answers from the nodes that everyone may read (`answers`), for the APIs in
 //! [`APIS`]. Any other request resets the connection, so that the client repeats it elsewhere.
 //! Shortly after the client has received the brokers, its connection is closed. Otherwise
 //! librdkafka would keep sending requests to the only address it is connected to.
 
+mod activity;
 mod answers;
 mod broker_apis;
 mod directory;
 mod gateway;
 mod relay;
+mod routes;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use ottla_common::cluster_tree::InterBrokerSecret;
 use ottla_common::handover::Introduction;
 use ottla_common::protected_mode::is_local;
@@ -44,10 +48,12 @@ use tokio_util::codec::Decoder;
 use self::answers::ClusterView;
 use self::directory::Directory;
 pub(crate) use self::gateway::Gateway;
-use self::gateway::{NoUpstream, Route, Routes, Upstream};
+use self::gateway::{NoUpstream, Upstream};
+use self::routes::{ClientTraits, NoRoute, Route};
 use super::{Arrival, Stream};
 use crate::limits::{
-    HANDOVER_OPTIONAL_CONNECT_MS, HANDOVER_TIMEOUT_MS, KAFKA_IDLE_MS, KAFKA_LINGER_MS,
+    HANDOVER_OPTIONAL_CONNECT_MS, HANDOVER_TIMEOUT_MS, KAFKA_BROKER_CHECK_MS, KAFKA_BROKER_WAIT_MS,
+    KAFKA_DECLINED_MS, KAFKA_LINGER_MS, KAFKA_LOGIN_WAIT_MS, KAFKA_NO_ROOM_MS,
     KAFKA_REQUEST_SIZE_MAX, KAFKA_STALL_MS,
 };
 use crate::requests::Service;
@@ -90,6 +96,18 @@ enum Close {
     Relay(std::io::Error),
 }
 
+/// How far the search for a broker has come, for one connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Search {
+    /// Nothing has failed yet.
+    Open,
+    /// No broker was running, but one may start.
+    Postponed,
+    Failed,
+    /// The member's own answers would give the client more than the broker has.
+    Declined,
+}
+
 /// Whether a connection begins with a Kafka request: an allowed length, and an existing API and
 /// version. `None` if there are too few bytes to tell.
 pub(crate) fn is_kafka(read: &[u8]) -> Option<bool> {
@@ -116,13 +134,15 @@ impl FrontEnd {
 
     pub(super) async fn serve(&self, mut arrival: Arrival, gateway: &Gateway, shutdown: Shutdown) {
         let peer = arrival.peer;
+        let place = gateway.place_for(peer);
         let serving = async {
-            let Some(upstream) = Box::pin(self.serve_requests(&mut arrival, gateway)).await? else {
-                return Ok(());
-            };
+            let requests = self.serve_requests(&mut arrival, gateway, place.is_some());
+            let Some(upstream) = Box::pin(requests).await? else { return Ok(()) };
+            self.service.options().metrics.handovers.add_one();
             tracing::debug!(%peer, broker = %upstream.route.broker_id, "Kafka client handed over");
             let (read, live) = (std::mem::take(&mut arrival.read), self.service.live());
-            let relayed = relay::relay(&mut arrival.stream, read, upstream, gateway, live).await;
+            let is_crowded = || gateway.is_crowded_for(peer.ip());
+            let relayed = relay::relay(&mut arrival.stream, read, upstream, is_crowded, live).await;
             relayed.map_err(Close::Relay)
         };
         let served = tokio::select! {
@@ -132,6 +152,8 @@ impl FrontEnd {
         match served {
             Ok(()) => tracing::debug!(%peer, "Kafka client left"),
             Err(error @ (Close::Frame(FrameError::Io(_)) | Close::Refused)) => {
+                // TLS's `close_notify`, if it can be sent at once.
+                let _ = arrival.stream.shutdown().now_or_never();
                 tracing::debug!(%peer, %error, "connection of a Kafka client ended");
             }
             Err(error @ (Close::NotOffered(..) | Close::NoBroker | Close::Relay(_))) => {
@@ -149,69 +171,93 @@ impl FrontEnd {
         &self,
         arrival: &mut Arrival,
         gateway: &Gateway,
+        has_place: bool,
     ) -> Result<Option<Upstream>, Close> {
         let mut frames = FrameCodec::new(KAFKA_REQUEST_SIZE_MAX);
-        let stall = Duration::from_millis(KAFKA_STALL_MS);
+        let after = |time_ms| Instant::now() + Duration::from_millis(time_ms);
         // When to close the connection: after the client has received the brokers, or when it has
         // had time enough to begin its login.
-        let mut leaves_at = arrival.must_log_in.then(|| Instant::now() + stall);
-        let mut has_tried = false;
+        let mut leaves_at = arrival.must_log_in.then(|| after(KAFKA_STALL_MS));
+        let mut search = Search::Open;
+        if !has_place {
+            self.service.options().metrics.failed_handovers.add_one();
+            (search, leaves_at) = (Search::Failed, Some(after(KAFKA_NO_ROOM_MS)));
+        }
         loop {
             while let Some(api) = next_api(&arrival.read) {
-                let routes = if has_tried { Some(Vec::new()) } else { self.routes(arrival, api) };
-                let is_greeting = routes.is_none();
-                if let Some(routes) = routes.filter(|routes| !routes.is_empty()) {
-                    match self.hand_over(arrival, routes, gateway).await {
-                        Ok(upstream) => return Ok(Some(upstream)),
-                        Err(NoUpstream::Refused) => return Err(Close::Refused),
-                        Err(NoUpstream::Unavailable) => has_tried = true,
-                    }
+                if let Some(upstream) = self.search(&mut search, arrival, api, gateway).await? {
+                    return Ok(Some(upstream));
                 }
-                if arrival.must_log_in && !is_greeting {
+                if search == Search::Declined {
+                    tokio::time::sleep(Duration::from_millis(KAFKA_DECLINED_MS)).await;
+                    return Err(Close::NoBroker);
+                }
+                if arrival.must_log_in && search != Search::Open {
                     return Err(Close::NoBroker);
                 }
                 let Some(frame) = frames.decode(&mut arrival.read)? else { break };
                 let (answer, tells_brokers) = self.answer(frame)?;
-                let sent = tokio::time::timeout(stall, send(&mut arrival.stream, &answer)).await;
+                let send_by = leaves_at.filter(|_| !has_place).unwrap_or(after(KAFKA_STALL_MS));
+                let sent = timeout_at(send_by, send(&mut arrival.stream, &answer)).await;
                 sent.map_err(|_| Close::TimedOut("the client does not read its replies"))??;
                 if tells_brokers {
-                    let until = Instant::now() + Duration::from_millis(KAFKA_LINGER_MS);
-                    leaves_at.get_or_insert(until);
+                    let until = after(KAFKA_LINGER_MS);
+                    leaves_at = Some(leaves_at.map_or(until, |earlier| earlier.min(until)));
                 }
             }
-            // A request that has begun to arrive must be complete soon.
-            let timeout_ms = if arrival.read.is_empty() { KAFKA_IDLE_MS } else { KAFKA_STALL_MS };
-            let idle_at = Instant::now() + Duration::from_millis(timeout_ms);
-            let deadline = leaves_at.unwrap_or(idle_at);
-            let size = match timeout_at(deadline, arrival.stream.read_buf(&mut arrival.read)).await
-            {
-                Ok(size) => size.map_err(FrameError::from)?,
-                Err(_) if leaves_at.is_some() => return Ok(None),
-                Err(_) => return Err(Close::TimedOut("the client says nothing")),
+            let reading = arrival.stream.read_buf(&mut arrival.read);
+            match timeout_at(leaves_at.unwrap_or(after(KAFKA_STALL_MS)), reading).await {
+                Ok(Ok(0)) | Err(_) => return Ok(None),
+                Ok(read) => read.map_err(FrameError::from)?,
             };
-            if size == 0 {
+            // A timeout never ends a read that is ready.
+            if leaves_at.is_some_and(|at| at <= Instant::now()) {
                 return Ok(None);
             }
         }
     }
 
-    /// The listeners that suit a client whose next request is of `api`. `None` if that depends on
-    /// whether SaslHandshake follows this ApiVersions request.
-    fn routes(&self, arrival: &Arrival, api: i16) -> Option<Vec<Route>> {
-        let has_tls = matches!(arrival.stream, Stream::Tls(_));
-        let machine = self.service.live().machine();
-        let Routes { with_sasl, mut without_sasl } =
-            Routes::of(machine.tree(), &self.listeners, has_tls);
-        if self.needs_login(arrival) && arrival.stream.peer_certificates().is_empty() {
-            without_sasl.clear();
+    /// Tries to hand over a client whose next request is of `api`. Logs and counts the first
+    /// failure of a connection.
+    async fn search(
+        &self,
+        search: &mut Search,
+        arrival: &Arrival,
+        api: i16,
+        gateway: &Gateway,
+    ) -> Result<Option<Upstream>, Close> {
+        let waits_until = Instant::now() + broker_wait(api, arrival.must_log_in);
+        while matches!(search, Search::Open | Search::Postponed) {
+            let (outcome, reason) = match self.routes(arrival, api) {
+                Err(NoRoute::Undecided) => break,
+                Err(reason @ NoRoute::NoBroker) => (Search::Postponed, reason.to_string()),
+                Err(reason) => (Search::Failed, reason.to_string()),
+                Ok(routes) => match self.hand_over(arrival, routes).await {
+                    Ok(upstream) => return Ok(Some(upstream)),
+                    Err(NoUpstream::Refused) => return Err(Close::Refused),
+                    Err(NoUpstream::Declined(reason)) => (Search::Declined, reason),
+                    Err(NoUpstream::Unavailable(reason)) => (Search::Failed, reason),
+                },
+            };
+            if std::mem::replace(search, outcome) == Search::Open {
+                self.service.options().metrics.failed_handovers.add_one();
+                gateway.log_failure(arrival.peer, &reason);
+            }
+            if outcome != Search::Postponed || Instant::now() >= waits_until {
+                break;
+            }
+            tokio::time::sleep(Duration::from_millis(KAFKA_BROKER_CHECK_MS)).await;
         }
-        if with_sasl.is_empty() {
-            return Some(without_sasl);
-        }
-        if without_sasl.is_empty() || api == ApiKey::SaslHandshake.code() {
-            return Some(with_sasl);
-        }
-        (api != ApiKey::ApiVersions.code()).then_some(without_sasl)
+        Ok(None)
+    }
+
+    fn routes(&self, arrival: &Arrival, next_api: i16) -> Result<Vec<Route>, NoRoute> {
+        let client = ClientTraits {
+            has_tls: matches!(arrival.stream, Stream::Tls(_)),
+            needs_sasl: self.needs_login(arrival) && arrival.stream.peer_certificates().is_empty(),
+            next_api,
+        };
+        routes::routes(self.service.live().machine().tree(), &self.listeners, client)
     }
 
     fn needs_login(&self, arrival: &Arrival) -> bool {
@@ -222,7 +268,6 @@ impl FrontEnd {
         &self,
         arrival: &Arrival,
         routes: Vec<Route>,
-        gateway: &Gateway,
     ) -> Result<Upstream, NoUpstream> {
         let (address, own) = (arrival.peer, arrival.stream.socket().local_addr());
         let client = Introduction {
@@ -231,17 +276,11 @@ impl FrontEnd {
             needs_login: self.needs_login(arrival),
             certificates: arrival.stream.peer_certificates(),
         };
-        let secret = self.secret().ok_or(NoUpstream::Unavailable)?;
+        let no_secret = || NoUpstream::Unavailable("there is no inter-broker secret".to_owned());
+        let secret = self.secret().ok_or_else(no_secret)?;
         let connect_timeout_ms =
             if arrival.must_log_in { HANDOVER_TIMEOUT_MS } else { HANDOVER_OPTIONAL_CONNECT_MS };
-        let upstream = gateway.hand_over(&client, routes, &secret, connect_timeout_ms).await;
-        let metrics = &self.service.options().metrics;
-        match upstream {
-            Ok(_) => metrics.handovers.add_one(),
-            Err(NoUpstream::Unavailable) => metrics.failed_handovers.add_one(),
-            Err(NoUpstream::Refused) => {}
-        }
-        upstream
+        gateway::hand_over(&client, routes, &secret, connect_timeout_ms).await
     }
 
     fn secret(&self) -> Option<InterBrokerSecret> {
@@ -267,6 +306,10 @@ impl FrontEnd {
         }
         let directory = self.directory();
         let view = ClusterView { directory: &directory, listeners: &self.listeners, version };
+        // A response without brokers makes librdkafka forget its bootstrap servers too, for good.
+        if key != ApiKey::ApiVersions && !view.knows_brokers() {
+            return Err(Close::NoBroker);
+        }
         let answer = match key {
             ApiKey::Metadata => {
                 reply(&header, body, |request: &MetadataRequest| view.metadata(request))
@@ -285,8 +328,7 @@ impl FrontEnd {
             }),
             _ => return Err(Close::NotOffered(key, version)),
         };
-        let tells = matches!(key, ApiKey::Metadata | ApiKey::DescribeCluster);
-        Ok((answer?, tells && view.knows_brokers()))
+        Ok((answer?, matches!(key, ApiKey::Metadata | ApiKey::DescribeCluster)))
     }
 
     /// The current state of the cluster. Built without holding the lock; if two calls build it
@@ -298,6 +340,16 @@ impl FrontEnd {
         *self.directory.lock() = Arc::clone(&directory);
         directory
     }
+}
+
+/// How long a request of `api` waits while no broker runs. ApiVersions is answered at once if the
+/// member may do so, since some clients wait only two seconds for it.
+fn broker_wait(api: i16, must_log_in: bool) -> Duration {
+    Duration::from_millis(match ApiKey::try_from(api) {
+        Ok(ApiKey::ApiVersions) if !must_log_in => 0,
+        Ok(ApiKey::ApiVersions | ApiKey::SaslHandshake) => KAFKA_LOGIN_WAIT_MS,
+        _ => KAFKA_BROKER_WAIT_MS,
+    })
 }
 
 /// The API of the request that `read` begins with, once that much has arrived.

@@ -8,7 +8,11 @@ use ottla_broker::broker::Broker;
 use ottla_client::admin::{Admin, NewTopic};
 use ottla_client::cluster::{Cluster, ClusterOptions};
 use ottla_client::producer::{Acks, Producer, ProducerOptions, ProducerRecord};
+use ottla_common::cluster_tree::BrokerRegistration;
+use ottla_common::coordination::client::{Client, ClientConfig};
+use ottla_common::coordination::protocol::{Acl, Op, Request, permission};
 use ottla_common::shutdown::Shutdown;
+use ottla_common::types::BrokerId;
 use ottla_coordinator::server::{Config, Server};
 use ottla_metadata::config::BrokerConfig;
 use ottla_protocol::messages::api_versions::ApiVersionsRequest;
@@ -135,4 +139,25 @@ async fn a_controller_without_the_clients_listener_is_not_named() {
     }
     second.stop().await;
     first.stop().await;
+}
+
+#[tokio::test]
+async fn a_broker_names_itself_while_none_is_registered() {
+    let node = Node::start(&[]).await.unwrap();
+    let mut client = node.client().await.unwrap();
+    let request = MetadataRequest::default();
+    let before = client.call(12, &request).await.unwrap();
+    let config = ClientConfig::new(vec![node.coordinator.to_string()], "test");
+    let tree = Client::connect(config).await.unwrap();
+    // Keeps the broker from registering again.
+    let mut acl = Acl::open();
+    acl[0].permissions &= !permission::CREATE;
+    let path = BrokerRegistration::PARENT.to_owned();
+    tree.request(Request::Write(Op::SetAcl { path, acl, version: None })).await.unwrap();
+    tree.delete(&BrokerRegistration::path(BrokerId(1)), None).await.unwrap();
+    let describe = DescribeClusterRequest::default();
+    let gone = async { while !client.call(1, &describe).await.unwrap().brokers.is_empty() {} };
+    tokio::time::timeout(TIMEOUT, gone).await.unwrap();
+    assert_eq!(client.call(12, &request).await.unwrap().brokers, before.brokers);
+    node.stop().await;
 }

@@ -24,6 +24,8 @@ use ottla_coordinator::tree::acl::digest_identity;
 use ottla_metadata::config::BrokerConfig;
 use ottla_protocol::messages::list_groups::ListGroupsRequest;
 use ottla_protocol::messages::metadata::{MetadataRequest, MetadataResponse};
+use ottla_protocol::messages::produce::ProduceRequest;
+use ottla_protocol::request::encode_request;
 use ottla_tests::raw::RawClient;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -185,6 +187,12 @@ fn all_topics() -> MetadataRequest {
 
 fn topics(response: MetadataResponse) -> Vec<String> {
     response.topics.into_iter().map(|topic| topic.name.unwrap().as_str().to_owned()).collect()
+}
+
+/// Takes a place for good: a request without a response keeps the connection from being idle.
+async fn occupy(client: &mut RawClient) {
+    client.send(9, &ProduceRequest { acks: 0, ..ProduceRequest::default() }).await.unwrap();
+    assert!(reaches_broker(client).await);
 }
 
 /// Only a broker serves this request.
@@ -371,9 +379,7 @@ async fn the_coordinator_answers_itself_for_a_broker_that_is_older_or_out_of_its
 async fn kafka_clients_get_a_quarter_of_the_connections_and_idle_ones_make_room() {
     let site = Site::start("connections.max=4", PLAIN).await;
     let mut first = site.raw_client().await;
-    assert!(reaches_broker(&mut first).await);
-    // An unanswered request keeps the connection from being idle.
-    first.send_bytes(&[0]).await.unwrap();
+    occupy(&mut first).await;
     assert!(!reaches_broker(&mut site.raw_client().await).await);
     drop(first);
     let (mut second, deadline) = (site.raw_client().await, Instant::now() + TIMEOUT);
@@ -381,21 +387,60 @@ async fn kafka_clients_get_a_quarter_of_the_connections_and_idle_ones_make_room(
         assert!(Instant::now() < deadline, "the place is still taken");
         second = site.raw_client().await;
     }
-    assert_eq!(second.receive_bytes().await.unwrap(), None);
+    second.send_bytes(&[0]).await.unwrap();
+    assert_eq!(second.receive_bytes().await.unwrap(), None, "a part of a request keeps no place");
     site.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn kafka_clients_leave_room_for_the_sessions_of_their_machine() {
-    let site = Site::start("connections.per.ip.max=12", PLAIN).await;
-    let mut kept = Vec::new();
-    for _ in 0..6 {
-        let mut client = site.raw_client().await;
-        assert!(reaches_broker(&mut client).await);
-        kept.push(client);
+async fn one_address_leaves_room_for_its_sessions_and_for_other_addresses() {
+    // Half of its own limit, and half of the places.
+    for limit in ["connections.per.ip.max=12", "connections.max=48"] {
+        let site = Site::start(limit, PLAIN).await;
+        let mut kept = Vec::new();
+        for _ in 0..6 {
+            let mut client = site.raw_client().await;
+            occupy(&mut client).await;
+            kept.push(client);
+        }
+        assert!(!reaches_broker(&mut site.raw_client().await).await, "{limit}");
+        assert!(site.tree().await.get(InterBrokerSecret::PATH).await.unwrap().is_some());
+        drop(kept);
+        site.stop().await;
     }
-    assert!(!reaches_broker(&mut site.raw_client().await).await);
-    assert!(site.tree().await.get(InterBrokerSecret::PATH).await.unwrap().is_some());
-    drop(kept);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn idle_connections_make_room_for_others_of_their_address() {
+    let site = Site::start("connections.per.ip.max=3", PLAIN).await;
+    let mut idle = site.raw_client().await;
+    assert!(reaches_broker(&mut idle).await);
+    assert_eq!(idle.receive_bytes().await.unwrap(), None);
+    site.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_that_closes_its_side_still_gets_its_responses() {
+    let site = Site::start("", PLAIN).await;
+    let mut socket = TcpStream::connect(site.coordinator.client_address).await.unwrap();
+    let request = encode_request(4, 7, None, &ListGroupsRequest::default()).unwrap();
+    socket.write_all(&request.to_bytes().unwrap()).await.unwrap();
+    socket.shutdown().await.unwrap();
+    let mut response = Vec::new();
+    socket.read_to_end(&mut response).await.unwrap();
+    assert_eq!(response.get(4..8), Some(&7_i32.to_be_bytes()[..]));
+    site.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_that_a_broker_declines_gets_no_answer_from_the_coordinator() {
+    let site = Site::start("kafka.listener.name=OTHER", PLAIN).await;
+    let ((socket, _registered), secret) = (site.register("OTHER", true).await, site.secret().await);
+    let mut client = site.raw_client().await;
+    client.send(12, &all_topics()).await.unwrap();
+    let own = Destination { secret: &secret, broker_id: BrokerId(9), listener: "OTHER" };
+    let accepted = Handover::accept(socket.accept().await.unwrap().0, None, own).await;
+    accepted.unwrap().0.answer(Admission::Declined).await.unwrap();
+    assert_eq!(client.receive_bytes().await.unwrap(), None);
     site.stop().await;
 }

@@ -1,8 +1,9 @@
 """Runs a client on a new cluster of three coordinators, of which the first is down, and two brokers.
 
-usage: cluster.py FOLDER open|secure|direct COMMAND...
-The command's last argument is the list of all coordinators; with `direct`, that of the brokers. With `secure`, the servers
-have the settings of `ottla secure init`, and the command gets the administrator's in these variables:
+usage: cluster.py FOLDER open|secure|direct|open-early|secure-early COMMAND...
+The command's last argument is the list of all coordinators; with `direct`, that of the brokers. An `early` client starts
+first, and the brokers only once a coordinator has failed to hand it over. With `secure`, the servers have the settings of
+`ottla secure init`, and the command gets the administrator's in these variables:
 
     CLIENT_PROPERTIES, KCAT_PROPERTIES     files for Java and for librdkafka, without addresses
     CA_FILE, ADMIN_PASSWORD                the same for other clients; the mechanism is SCRAM-SHA-512
@@ -41,7 +42,7 @@ def client_variables(folder, security):
 
 
 def run(binaries, mode, command, folder, servers):
-    security = Security(binaries, folder, ["127.0.0.1"]) if mode == "secure" else None
+    security = Security(binaries, folder, ["127.0.0.1"]) if mode.startswith("secure") else None
     variables = client_variables(folder, security) if security else {}
 
     def start(kind, number, words, settings):
@@ -56,10 +57,12 @@ def run(binaries, mode, command, folder, servers):
         start("coordinator", number, ["coordinator", "serve"], {
             "id": number, "data.dir": f"{folder}/coordinator-{number}", "members": members,
             "tls.listen" if security else "listen": address})
-    for number, address in enumerate(brokers, 1):
-        start("broker", number, ["broker"], BROKER | {
-            "node.id": number, "log.dirs": f"{folder}/broker-{number}", "coordinator.connect": ",".join(coordinators),
-            "listeners": f"{'SASL_SSL' if security else 'PLAINTEXT'}://{address}"})
+
+    def start_brokers():
+        for number, address in enumerate(brokers, 1):
+            start("broker", number, ["broker"], BROKER | {
+                "node.id": number, "log.dirs": f"{folder}/broker-{number}", "coordinator.connect": ",".join(coordinators),
+                "listeners": f"{'SASL_SSL' if security else 'PLAINTEXT'}://{address}"})
 
     def ottla(address, *words):
         environment = os.environ | {"OTTLA_COMMAND_CONFIG": variables.get("CLIENT_PROPERTIES", "")}
@@ -68,13 +71,29 @@ def run(binaries, mode, command, folder, servers):
     def knows_all(address):
         return all(broker in ottla(address, "cluster", "describe").stdout for broker in brokers)
 
-    until(lambda: all(map(knows_all, brokers)), "the brokers know each other", pause_s=0.3)
-    servers[0].kill()
-    # A change that needs the remaining members, but creates no topic.
-    change = ["configs", "set", "broker", "default", "log.retention.ms=604800001"]
-    until(lambda: ottla(brokers[0], *change).returncode == 0, "the ensemble takes changes again", pause_s=0.3)
+    def count_logs_with(text):
+        return sum(any(text in line for line in server.printed()) for server in servers)
+
+    is_early = mode.endswith("early")
+    if is_early:
+        until(lambda: count_logs_with("coordinator member serves") == len(coordinators), "the ensemble has formed")
+        servers[0].kill()
+    else:
+        start_brokers()
+        until(lambda: all(map(knows_all, brokers)), "the brokers know each other", pause_s=0.3)
+        servers[0].kill()
+        # A change that needs the remaining members, but creates no topic.
+        change = ["configs", "set", "broker", "default", "log.retention.ms=604800001"]
+        until(lambda: ottla(brokers[0], *change).returncode == 0, "the ensemble takes changes again", pause_s=0.3)
     bootstrap = ",".join(brokers if mode == "direct" else coordinators)
-    status = subprocess.run(["timeout", str(TIMEOUT_S), *command, bootstrap], env=os.environ | variables).returncode
+    client = subprocess.Popen(["timeout", str(TIMEOUT_S), *command, bootstrap], env=os.environ | variables)
+    try:
+        if is_early:
+            until(lambda: count_logs_with("no broker is running"), "a coordinator has no broker for the client")
+            start_brokers()
+        status = client.wait()
+    finally:
+        client.terminate()
     if status != 0:
         raise Failed(f"the client exited with status {status}")
     if any("panicked" in line for server in servers for line in server.printed()):

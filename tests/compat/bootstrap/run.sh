@@ -3,7 +3,7 @@
 # is down, and the cluster is new each time (cluster.py). The programs start a new client for each kind of call, so that
 # the call is its first.
 # usage: run.sh FOLDER [CLIENT…]     CLIENT: names in `clients` below (the default)
-#                                    MODES: some of "open secure direct" (the default); the last names the brokers instead
+#                                    MODES: some of those in cluster.py (default: all)
 # Needs kcat, python3 with venv, Node.js, Go, a JDK with mvn, and for rdkafka make and the headers of OpenSSL.
 set -uo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
@@ -12,6 +12,8 @@ use_binaries "${1:-}"
 shift
 clients=(ottla kcat confluent-kafka aiokafka kafka-python-2 kafka-python-3 kafkajs franz-go sarama kafka-go rdkafka java quix connect)
 [ $# = 0 ] || clients=("$@")
+# The others give up when no broker answers, with any kind of bootstrap server.
+patient_clients=" confluent-kafka kafka-python-3 kafkajs franz-go sarama java "
 
 on_new_cluster() { PYTHONPATH=$top/tests/harness python3 "$here/cluster.py" "$binaries" "$mode" "$@"; } # COMMAND...
 
@@ -60,7 +62,8 @@ client() {
 
 passed=0 failed=0
 for name in "${clients[@]}"; do
-    for mode in ${MODES:-open secure direct}; do
+    for mode in ${MODES:-open secure direct open-early secure-early}; do
+        [[ $mode != *-early || $patient_clients = *" $name "* ]] || continue
         began=$SECONDS
         if client "$name"; then
             echo "ok $name, $mode ($((SECONDS - began)) s)"

@@ -29,6 +29,12 @@ impl LogReports {
         let own = self.pages.range((broker, 0)..=(broker, u32::MAX));
         own.map(|((_, number), page)| (*number, &**page))
     }
+
+    /// Whether some broker reports a disk that may delay commits.
+    pub fn has_slow_disk(&self) -> bool {
+        let mut disks = self.disks.values().flat_map(|report| &report.disks);
+        disks.any(|disk| disk.condition.may_delay())
+    }
 }
 
 impl MetadataImage {

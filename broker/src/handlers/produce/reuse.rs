@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::refusals::Sequenced;
 use crate::network::ConnectionInfo;
 
-/// The most batches that a broker remembers, at about 50 bytes each. A client whose entry is lost
+/// The most batches that a broker remembers, at about 65 bytes each. A client whose entry is lost
 /// has one more transaction refused.
 const BATCHES_MAX: usize = 16_384;
 
@@ -23,7 +23,8 @@ const BATCHES_MAX: usize = 16_384;
 pub(crate) struct TakenBack(Mutex<BTreeMap<u64, Sent>>);
 
 struct Sent {
-    connection_id: u64,
+    /// Its ID and when it was opened. Each listener numbers its own connections.
+    connection: (u64, Instant),
     failed_at: Instant,
     base_sequence: i32,
     crc: u32,
@@ -39,15 +40,15 @@ impl TakenBack {
             let next = batches.range(stream..).next().or_else(|| batches.first_key_value());
             next.map(|(key, _)| *key).and_then(|key| batches.remove(&key));
         }
-        let (connection_id, failed_at) = (connection.id, Instant::now());
-        batches.insert(stream, Sent { connection_id, failed_at, base_sequence, crc });
+        let (connection, failed_at) = ((connection.id, connection.opened_at), Instant::now());
+        batches.insert(stream, Sent { connection, failed_at, base_sequence, crc });
     }
 
     pub(super) fn allows(&self, batch: Sequenced, connection: &ConnectionInfo) -> bool {
         self.0.lock().get(&batch.stream).is_some_and(|sent| {
             let is_other = connection.opened_at > sent.failed_at && batch.crc != sent.crc;
             sent.base_sequence == batch.base_sequence
-                && (connection.id == sent.connection_id || is_other)
+                && ((connection.id, connection.opened_at) == sent.connection || is_other)
         })
     }
 

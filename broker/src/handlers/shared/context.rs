@@ -58,6 +58,8 @@ pub struct Parts {
     pub config: Arc<BrokerConfig>,
     pub dynamic: DynamicConfig,
     pub broker_id: BrokerId,
+    /// This broker's own, which it has also while it is not registered.
+    pub(crate) endpoints: Vec<Endpoint>,
     pub image: ImageHandle,
     pub replicas: Arc<ReplicaManager>,
     pub admin: Arc<ClusterAdmin>,
@@ -96,6 +98,7 @@ pub struct Parts {
 
 /// The parts that communicate with other processes, or that are in use before the others exist.
 pub struct Services {
+    pub endpoints: Vec<Endpoint>,
     pub admin: Arc<ClusterAdmin>,
     pub producer_ids: Arc<ProducerIds>,
     pub groups: Groups,
@@ -154,6 +157,7 @@ impl Parts {
         let logins = Logins::new(authenticator, config.broker_id, metrics.clone(), audit.clone());
         Self {
             broker_id: config.broker_id,
+            endpoints: services.endpoints,
             logins: Arc::new(logins),
             quotas: services.quotas,
             unread: services.unread,

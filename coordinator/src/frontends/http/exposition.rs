@@ -144,7 +144,7 @@ impl Collector for Exposition {
         for (name, help, count) in [
             ("leader_changes", "How often this member learnt of a leader", self.leader_changes),
             ("handovers", "Kafka clients that a broker has taken", self.handovers),
-            ("failed_handovers", "Kafka clients that no broker took", self.failed_handovers),
+            ("failed_handovers", "Kafka clients no broker took at once", self.failed_handovers),
             ("failed_logins", "Failed logins of clients and members", self.failed_logins),
             ("dropped_audit_lines", "Lines missing from the audit log", self.dropped_audit_lines),
         ] {

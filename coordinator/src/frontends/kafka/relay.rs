@@ -1,4 +1,4 @@
-//! Carries the bytes of a connection that is handed over, in both directions, without reading them.
+//! Carries the bytes of a connection that is handed over, in both directions, unchanged.
 
 use std::io;
 use std::time::Duration;
@@ -10,67 +10,83 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{Instant, timeout};
 
-use super::gateway::{Gateway, Route, Upstream};
+use super::activity::Activity;
+use super::gateway::Upstream;
+use super::routes::Route;
 use crate::limits::{KAFKA_CROWDED_IDLE_MS, KAFKA_STALL_MS, RELAY_BUFFER_SIZE, RELAY_CHECK_MS};
 use crate::watches::LiveState;
 
 const STALL: Duration = Duration::from_millis(KAFKA_STALL_MS);
 
-/// Since when the broker has had the last word; `None` while the client waits for an answer.
-type IdleSince = Mutex<Option<Instant>>;
-
-/// Runs until either side leaves. `read` is what the client has already sent. After an error the
-/// caller resets the client's connection.
+/// Runs until the broker closes the connection, as it does after the client. `read` is what the
+/// client has already sent. After an error the caller resets the client's connection.
 pub(super) async fn relay(
     client: &mut Stream,
     read: BytesMut,
     upstream: Upstream,
-    gateway: &Gateway,
+    is_crowded: impl Fn() -> bool,
     live: &LiveState,
 ) -> io::Result<()> {
-    let Upstream { stream, route, place: _place } = upstream;
+    let Upstream { stream, route } = upstream;
     let (from_broker, to_broker) = tokio::io::split(stream);
     let (from_client, mut to_client) = tokio::io::split(client);
-    let idle_since = IdleSince::default();
-    let (asked, answered) =
-        (|| *idle_since.lock() = None, || *idle_since.lock() = Some(Instant::now()));
+    let activity = Mutex::default();
     tokio::select! {
-        ended = pump(read, from_client, to_broker, asked) => ended,
-        ended = pump(BytesMut::new(), from_broker, &mut to_client, answered) => ended,
-        ended = watch(&route, &idle_since, gateway, live) => ended,
+        Err(error) = pass_requests(read, from_client, to_broker, &activity) => Err(error),
+        ended = pass_responses(from_broker, &mut to_client, &activity) => ended,
+        ended = watch(&route, &activity, is_crowded, live) => ended,
     }?;
     // Sends TLS's `close_notify`; without it, OpenSSL reports an error.
     timeout(STALL, to_client.shutdown()).await?
 }
 
-/// Copies one direction, beginning with `buffer`, until its end.
-async fn pump(
+/// Begins with `buffer`. Has no timeout, since a broker does not read from a throttled client.
+async fn pass_requests(
     mut buffer: BytesMut,
-    mut from: impl AsyncRead + Unpin,
-    mut to: impl AsyncWrite + Unpin,
-    on_bytes: impl Fn(),
+    mut client: impl AsyncRead + Unpin,
+    mut broker: impl AsyncWrite + Unpin,
+    activity: &Mutex<Activity>,
 ) -> io::Result<()> {
     loop {
-        let writing = async {
-            to.write_all(&buffer).await?;
-            to.flush().await
-        };
-        timeout(STALL, writing).await??;
-        buffer.clear();
-        buffer.reserve(RELAY_BUFFER_SIZE);
-        if from.read_buf(&mut buffer).await? == 0 {
-            return Ok(());
+        activity.lock().client_sent(&buffer);
+        write(&mut broker, &buffer).await?;
+        if !refill(&mut buffer, &mut client).await? {
+            return broker.shutdown().await;
         }
-        on_bytes();
     }
+}
+
+async fn pass_responses(
+    mut broker: impl AsyncRead + Unpin,
+    mut client: impl AsyncWrite + Unpin,
+    activity: &Mutex<Activity>,
+) -> io::Result<()> {
+    let mut buffer = BytesMut::new();
+    while refill(&mut buffer, &mut broker).await? {
+        activity.lock().broker_sent(&buffer, Instant::now());
+        timeout(STALL, write(&mut client, &buffer)).await??;
+    }
+    Ok(())
+}
+
+/// False at the end of the stream.
+async fn refill(buffer: &mut BytesMut, from: &mut (impl AsyncRead + Unpin)) -> io::Result<bool> {
+    buffer.clear();
+    buffer.reserve(RELAY_BUFFER_SIZE);
+    Ok(from.read_buf(buffer).await? > 0)
+}
+
+async fn write(to: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Result<()> {
+    to.write_all(bytes).await?;
+    to.flush().await
 }
 
 /// Ends when the connection has to. A frozen broker closes nothing, but loses its registration.
 /// Some clients keep their bootstrap connection for good, so idle ones yield to new ones.
 async fn watch(
     route: &Route,
-    idle_since: &IdleSince,
-    gateway: &Gateway,
+    activity: &Mutex<Activity>,
+    is_crowded: impl Fn() -> bool,
     live: &LiveState,
 ) -> io::Result<()> {
     let path = BrokerRegistration::path(route.broker_id);
@@ -81,8 +97,8 @@ async fn watch(
         if epoch != Some(route.broker_epoch) {
             return Err(io::Error::other(format!("broker {} has left", route.broker_id)));
         }
-        let is_idle = idle_since.lock().is_some_and(|since| since.elapsed() >= idle_max);
-        if is_idle && gateway.is_crowded() {
+        let is_idle = activity.lock().idle_since().is_some_and(|at| at.elapsed() >= idle_max);
+        if is_idle && is_crowded() {
             return Ok(());
         }
     }

@@ -1,6 +1,7 @@
 //! Kafka clients that use the ensemble as bootstrap servers.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use ottla_common::cluster_tree::*;
 use ottla_common::coordination::protocol::{Acl, CreateMode, Op, Request as ClientRequest};
@@ -10,8 +11,8 @@ use ottla_protocol::messages::describe_cluster::DescribeClusterRequest;
 use ottla_protocol::messages::fetch::FetchRequest;
 use ottla_protocol::messages::find_coordinator::FindCoordinatorRequest;
 use ottla_protocol::messages::init_producer_id::InitProducerIdRequest;
-use ottla_protocol::messages::metadata::MetadataRequest;
 use ottla_protocol::messages::metadata::request::MetadataRequestTopic;
+use ottla_protocol::messages::metadata::{MetadataRequest, MetadataResponse};
 use ottla_protocol::request::{ApiRequest, encode_request};
 use ottla_protocol::response::decode_response;
 use ottla_protocol::{ApiKey, ErrorCode};
@@ -25,12 +26,16 @@ async fn call<R: ApiRequest>(address: SocketAddr, version: i16, request: &R) -> 
     let mut stream = TcpStream::connect(address).await.unwrap();
     let frame = encode_request(version, 7, Some(&"test".into()), request).unwrap();
     stream.write_all(&frame.to_bytes().unwrap()).await.unwrap();
-    let size = stream.read_u32().await.expect("the member hung up");
-    let mut bytes = vec![0; size as usize];
-    stream.read_exact(&mut bytes).await.unwrap();
+    let bytes = receive(&mut stream).await.expect("the member hung up");
     let (correlation_id, response) = decode_response(bytes.into(), version).unwrap();
     assert_eq!(correlation_id, 7);
     response
+}
+
+async fn receive(stream: &mut TcpStream) -> std::io::Result<Vec<u8>> {
+    let mut bytes = vec![0; stream.read_u32().await? as usize];
+    stream.read_exact(&mut bytes).await?;
+    Ok(bytes)
 }
 
 /// What a member replies to bytes before it closes the connection.
@@ -157,7 +162,7 @@ async fn a_client_is_told_the_brokers_and_the_leaders_in_every_version() {
 #[tokio::test]
 async fn topics_are_found_by_name_and_id_and_none_is_created() {
     let (member, mut client) = member().await;
-    let found = |response: &ottla_protocol::messages::metadata::MetadataResponse| {
+    let found = |response: &MetadataResponse| {
         let topic = &response.topics[0];
         let name = topic.name.as_ref().map(|name| name.as_str().to_owned());
         (ErrorCode::from_code(topic.error_code), name)
@@ -290,7 +295,7 @@ async fn versions_are_told_and_unknown_ones_answered_so_that_clients_try_again()
 
 #[tokio::test]
 async fn what_is_not_offered_or_broken_ends_the_connection() {
-    let member = TestMember::start().await;
+    let (member, _client) = member().await;
     let frame = encode_request(12, 1, None, &FetchRequest::default()).unwrap();
     let mut stream = TcpStream::connect(member.address).await.unwrap();
     stream.write_all(&frame.to_bytes().unwrap()).await.unwrap();
@@ -323,4 +328,48 @@ async fn a_client_that_was_told_of_brokers_is_sent_to_them() {
     let said = response_to(member.address, &bytes).await;
     let first = u32::from_be_bytes(said[..4].try_into().unwrap()) as usize;
     assert_eq!(said.len(), 2 * (4 + first));
+}
+
+#[tokio::test]
+async fn a_request_waits_for_the_first_broker() {
+    let member = TestMember::start().await;
+    let mut stream = TcpStream::connect(member.address).await.unwrap();
+    let greeting = encode_request(0, 1, None, &ApiVersionsRequest::default()).unwrap();
+    let question = encode_request(13, 2, None, &asking(Some("new"), 0)).unwrap();
+    let both = [greeting, question].map(|frame| frame.to_bytes().unwrap()).concat();
+    stream.write_all(&both).await.unwrap();
+    receive(&mut stream).await.unwrap();
+    put_broker(&mut member.connect().await, 1, &[("PLAINTEXT", 9092)]).await;
+    let bytes = receive(&mut stream).await.unwrap();
+    let (_, response): (_, MetadataResponse) = decode_response(bytes.into(), 13).unwrap();
+    assert_eq!(response.brokers.len(), 1);
+}
+
+#[tokio::test]
+async fn no_response_has_an_empty_list_of_brokers() {
+    let member = TestMember::start_with(|it| it.kafka_listener_name = Some("NONE".into())).await;
+    put_broker(&mut member.connect().await, 1, &[("PLAINTEXT", 9092)]).await;
+    let frame = encode_request(13, 1, None, &asking(Some("new"), 0)).unwrap();
+    assert_eq!(response_to(member.address, &frame.to_bytes().unwrap()).await, b"");
+}
+
+/// Or they would keep out the brokers for which they are waiting.
+#[tokio::test]
+async fn clients_that_no_broker_takes_keep_only_their_share_of_the_connections() {
+    let member = TestMember::start_with(|config| config.connections_max = 4).await;
+    let request = encode_request(0, 1, None, &ApiVersionsRequest::default()).unwrap();
+    let is_served = async |stream: &mut TcpStream| {
+        stream.write_all(&request.to_bytes().unwrap()).await?;
+        receive(stream).await
+    };
+    let mut first = TcpStream::connect(member.address).await.unwrap();
+    is_served(&mut first).await.unwrap();
+    let mut second = TcpStream::connect(member.address).await.unwrap();
+    let asking = async {
+        while is_served(&mut second).await.is_ok() {
+            is_served(&mut first).await.expect("the first has a place");
+        }
+    };
+    let ended = tokio::time::timeout(Duration::from_secs(60), asking).await;
+    ended.expect("the second has no place, and stays");
 }

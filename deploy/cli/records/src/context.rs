@@ -309,13 +309,20 @@ pub(crate) async fn connect_within(
         connected = Cluster::connect(bootstrap_servers, options.clone()).await;
     }
     connected.inspect(|cluster| watch(cluster.clone())).map_err(|error| match error {
+        ClientError::NoBootstrapServer { reason } if reason.contains("the ApiVersions request") => {
+            anyhow::anyhow!(
+                "{reason} (the servers' logs say why; a coordinator closes a connection that no \
+                 broker takes, as while none is running)"
+            )
+        }
         ClientError::NoBootstrapServer { reason } => anyhow::anyhow!(
             "{reason} (--bootstrap-server names other addresses, \"ottla dev\" starts a cluster)"
         ),
         // A listener with SASL answers ApiVersions, and closes the connection at the next request.
         error @ ClientError::Disconnected { api: "Metadata", .. } if !has_login => anyhow::anyhow!(
             "{error} (if the listener requires a login, --command-config names a file with \
-             security.protocol=SASL_SSL or SASL_PLAINTEXT, a user and a password)"
+             security.protocol=SASL_SSL or SASL_PLAINTEXT, a user and a password; a coordinator \
+             also closes the connection if no broker runs)"
         ),
         error @ ClientError::Tls { .. } => {
             anyhow::anyhow!("{error} (--command-config names a file with such settings)")
