@@ -217,7 +217,7 @@ impl FrontEnds {
 
     fn log_plaintext(&self, peer: SocketAddr) {
         if let Some(refused) = self.without_tls.count() {
-            tracing::warn!(%peer, refused, "connection closed: this port expects TLS, and got none");
+            tracing::warn!(%peer, refused, "connection closed: this port expects TLS");
         }
     }
 

@@ -225,16 +225,16 @@ pub(crate) const KAFKA_NO_ROOM_MS: u64 = 2_000;
 /// wait 30 s for a response.
 pub(crate) const KAFKA_BROKER_WAIT_MS: u64 = 25_000;
 
-/// The same for a request of a login, for which Java and librdkafka wait 10 s. Without the wait,
-/// librdkafka makes 20 TLS handshakes a second.
-pub(crate) const KAFKA_LOGIN_WAIT_MS: u64 = 5_000;
+/// The same before a login, for which clients wait 10 s; ours tries twice in that time. Without the
+/// wait, librdkafka makes 20 TLS handshakes a second.
+pub(crate) const KAFKA_LOGIN_WAIT_MS: u64 = 3_000;
 
 /// How often such a request looks for brokers, in milliseconds.
 pub(crate) const KAFKA_BROKER_CHECK_MS: u64 = 250;
 
-/// How long a connection stays open after the brokers have declined it, in milliseconds. They slow
-/// down a client over its quota of connections in the same way (KIP-612).
-pub(crate) const KAFKA_DECLINED_MS: u64 = 1_000;
+/// How long a connection stays open that neither a broker nor the member will serve, in
+/// milliseconds. Brokers slow down a client over its quota of connections in this way (KIP-612).
+pub(crate) const KAFKA_BARRED_MS: u64 = 1_000;
 
 /// How long a Kafka client may take to send a request or to read a response, in milliseconds.
 pub(crate) const KAFKA_STALL_MS: u64 = 30_000;

@@ -1,8 +1,7 @@
 //! Connections of Kafka clients that have the ensemble in their `bootstrap.servers`.
 //!
-//! The member chooses a broker's listener for such a connection (`routes`), hands it over
-//! (`gateway`), and from then on only carries its bytes (`relay`). Login, ACLs and all APIs are the
-//! broker's.
+//! The member finds a broker for such a connection (`search`), hands it over (`gateway`), and from
+//! then on only carries its bytes (`relay`). Login, ACLs and all APIs are the broker's.
 //!
 //! While no broker runs, the client waits for one, and then its connection is reset.
 //!
@@ -20,17 +19,14 @@ mod directory;
 mod gateway;
 mod relay;
 mod routes;
+mod search;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
-use ottla_common::cluster_tree::InterBrokerSecret;
-use ottla_common::handover::Introduction;
-use ottla_common::protected_mode::is_local;
 use ottla_common::shutdown::Shutdown;
-use ottla_protocol::ApiKey;
 use ottla_protocol::frame::{EncodedFrame, FrameCodec, FrameError};
 use ottla_protocol::messages::api_versions::ApiVersionsRequest;
 use ottla_protocol::messages::describe_cluster::DescribeClusterRequest;
@@ -40,6 +36,7 @@ use ottla_protocol::messages::metadata::MetadataRequest;
 use ottla_protocol::request::{ApiRequest, RequestHeader, decode_header};
 use ottla_protocol::response::encode_response;
 use ottla_protocol::wire::{Reader, WireError};
+use ottla_protocol::{ApiKey, Decode};
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{Instant, timeout_at};
@@ -48,12 +45,11 @@ use tokio_util::codec::Decoder;
 use self::answers::ClusterView;
 use self::directory::Directory;
 pub(crate) use self::gateway::Gateway;
-use self::gateway::{NoUpstream, Upstream};
-use self::routes::{ClientTraits, NoRoute, Route};
-use super::{Arrival, Stream};
+use self::gateway::Upstream;
+use self::search::{Progress, Search};
+use super::Arrival;
 use crate::limits::{
-    HANDOVER_OPTIONAL_CONNECT_MS, HANDOVER_TIMEOUT_MS, KAFKA_BROKER_CHECK_MS, KAFKA_BROKER_WAIT_MS,
-    KAFKA_DECLINED_MS, KAFKA_LINGER_MS, KAFKA_LOGIN_WAIT_MS, KAFKA_NO_ROOM_MS,
+    KAFKA_BARRED_MS, KAFKA_BROKER_WAIT_MS, KAFKA_LINGER_MS, KAFKA_LOGIN_WAIT_MS, KAFKA_NO_ROOM_MS,
     KAFKA_REQUEST_SIZE_MAX, KAFKA_STALL_MS,
 };
 use crate::requests::Service;
@@ -67,6 +63,9 @@ pub(crate) const APIS: [(ApiKey, (i16, i16)); 5] = [
     (ApiKey::InitProducerId, (0, 5)),
     (ApiKey::DescribeCluster, (0, 2)),
 ];
+
+/// The name that Ottla's client has given itself in all releases.
+const OWN_SOFTWARE: &str = "ottla";
 
 /// Answers Kafka clients. Shared by all connections of a member.
 #[derive(Debug)]
@@ -94,18 +93,6 @@ enum Close {
     Refused,
     #[error("{0}")]
     Relay(std::io::Error),
-}
-
-/// How far the search for a broker has come, for one connection.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Search {
-    /// Nothing has failed yet.
-    Open,
-    /// No broker was running, but one may start.
-    Postponed,
-    Failed,
-    /// The member's own answers would give the client more than the broker has.
-    Declined,
 }
 
 /// Whether a connection begins with a Kafka request: an allowed length, and an existing API and
@@ -138,7 +125,6 @@ impl FrontEnd {
         let serving = async {
             let requests = self.serve_requests(&mut arrival, gateway, place.is_some());
             let Some(upstream) = Box::pin(requests).await? else { return Ok(()) };
-            self.service.options().metrics.handovers.add_one();
             tracing::debug!(%peer, broker = %upstream.route.broker_id, "Kafka client handed over");
             let (read, live) = (std::mem::take(&mut arrival.read), self.service.live());
             let is_crowded = || gateway.is_crowded_for(peer.ip());
@@ -178,25 +164,31 @@ impl FrontEnd {
         // When to close the connection: after the client has received the brokers, or when it has
         // had time enough to begin its login.
         let mut leaves_at = arrival.must_log_in.then(|| after(KAFKA_STALL_MS));
-        let mut search = Search::Open;
+        let mut search = Search::new(&self.service, &self.listeners, gateway);
+        let mut is_own_client = false;
         if !has_place {
-            self.service.options().metrics.failed_handovers.add_one();
-            (search, leaves_at) = (Search::Failed, Some(after(KAFKA_NO_ROOM_MS)));
+            search.fail(arrival, Progress::Failed, "there is no room for it");
+            leaves_at = Some(after(KAFKA_NO_ROOM_MS));
         }
         loop {
             while let Some(api) = next_api(&arrival.read) {
-                if let Some(upstream) = self.search(&mut search, arrival, api, gateway).await? {
+                let wait = broker_wait(api, arrival.must_log_in, is_own_client);
+                if let Some(upstream) = search.run(arrival, api, wait).await {
                     return Ok(Some(upstream));
                 }
-                if search == Search::Declined {
-                    tokio::time::sleep(Duration::from_millis(KAFKA_DECLINED_MS)).await;
-                    return Err(Close::NoBroker);
-                }
-                if arrival.must_log_in && search != Search::Open {
-                    return Err(Close::NoBroker);
+                match search.progress() {
+                    Progress::Open => {}
+                    Progress::Postponed | Progress::Failed if !arrival.must_log_in => {}
+                    Progress::Postponed | Progress::Failed => return Err(Close::NoBroker),
+                    Progress::Refused => return Err(Close::Refused),
+                    Progress::Barred => {
+                        tokio::time::sleep(Duration::from_millis(KAFKA_BARRED_MS)).await;
+                        return Err(Close::NoBroker);
+                    }
                 }
                 let Some(frame) = frames.decode(&mut arrival.read)? else { break };
-                let (answer, tells_brokers) = self.answer(frame)?;
+                is_own_client |= is_own_greeting(frame.clone());
+                let (answer, tells_brokers) = self.answer(frame, is_own_client)?;
                 let send_by = leaves_at.filter(|_| !has_place).unwrap_or(after(KAFKA_STALL_MS));
                 let sent = timeout_at(send_by, send(&mut arrival.stream, &answer)).await;
                 sent.map_err(|_| Close::TimedOut("the client does not read its replies"))??;
@@ -217,80 +209,8 @@ impl FrontEnd {
         }
     }
 
-    /// Tries to hand over a client whose next request is of `api`. Logs and counts the first
-    /// failure of a connection.
-    async fn search(
-        &self,
-        search: &mut Search,
-        arrival: &Arrival,
-        api: i16,
-        gateway: &Gateway,
-    ) -> Result<Option<Upstream>, Close> {
-        let waits_until = Instant::now() + broker_wait(api, arrival.must_log_in);
-        while matches!(search, Search::Open | Search::Postponed) {
-            let (outcome, reason) = match self.routes(arrival, api) {
-                Err(NoRoute::Undecided) => break,
-                Err(reason @ NoRoute::NoBroker) => (Search::Postponed, reason.to_string()),
-                Err(reason) => (Search::Failed, reason.to_string()),
-                Ok(routes) => match self.hand_over(arrival, routes).await {
-                    Ok(upstream) => return Ok(Some(upstream)),
-                    Err(NoUpstream::Refused) => return Err(Close::Refused),
-                    Err(NoUpstream::Declined(reason)) => (Search::Declined, reason),
-                    Err(NoUpstream::Unavailable(reason)) => (Search::Failed, reason),
-                },
-            };
-            if std::mem::replace(search, outcome) == Search::Open {
-                self.service.options().metrics.failed_handovers.add_one();
-                gateway.log_failure(arrival.peer, &reason);
-            }
-            if outcome != Search::Postponed || Instant::now() >= waits_until {
-                break;
-            }
-            tokio::time::sleep(Duration::from_millis(KAFKA_BROKER_CHECK_MS)).await;
-        }
-        Ok(None)
-    }
-
-    fn routes(&self, arrival: &Arrival, next_api: i16) -> Result<Vec<Route>, NoRoute> {
-        let client = ClientTraits {
-            has_tls: matches!(arrival.stream, Stream::Tls(_)),
-            needs_sasl: self.needs_login(arrival) && arrival.stream.peer_certificates().is_empty(),
-            next_api,
-        };
-        routes::routes(self.service.live().machine().tree(), &self.listeners, client)
-    }
-
-    fn needs_login(&self, arrival: &Arrival) -> bool {
-        arrival.must_log_in || self.service.requires_login()
-    }
-
-    async fn hand_over(
-        &self,
-        arrival: &Arrival,
-        routes: Vec<Route>,
-    ) -> Result<Upstream, NoUpstream> {
-        let (address, own) = (arrival.peer, arrival.stream.socket().local_addr());
-        let client = Introduction {
-            address,
-            is_local: own.is_ok_and(|own| is_local(address.ip(), own.ip())),
-            needs_login: self.needs_login(arrival),
-            certificates: arrival.stream.peer_certificates(),
-        };
-        let no_secret = || NoUpstream::Unavailable("there is no inter-broker secret".to_owned());
-        let secret = self.secret().ok_or_else(no_secret)?;
-        let connect_timeout_ms =
-            if arrival.must_log_in { HANDOVER_TIMEOUT_MS } else { HANDOVER_OPTIONAL_CONNECT_MS };
-        gateway::hand_over(&client, routes, &secret, connect_timeout_ms).await
-    }
-
-    fn secret(&self) -> Option<InterBrokerSecret> {
-        let machine = self.service.live().machine();
-        let node = machine.tree().node(InterBrokerSecret::PATH)?;
-        InterBrokerSecret::decode(node.data()).ok()
-    }
-
     /// The response to a request, and whether it contains brokers.
-    fn answer(&self, frame: Bytes) -> Result<(EncodedFrame, bool), Close> {
+    fn answer(&self, frame: Bytes, is_own_client: bool) -> Result<(EncodedFrame, bool), Close> {
         let mut body = Reader::new(frame);
         let header = decode_header(&mut body)?;
         // An ApiVersions request that is too new must not close the connection: the client reads
@@ -307,7 +227,8 @@ impl FrontEnd {
         let directory = self.directory();
         let view = ClusterView { directory: &directory, listeners: &self.listeners, version };
         // A response without brokers makes librdkafka forget its bootstrap servers too, for good.
-        if key != ApiKey::ApiVersions && !view.knows_brokers() {
+        // Ottla's commands need it to explain an outage.
+        if key != ApiKey::ApiVersions && !view.knows_brokers() && !is_own_client {
             return Err(Close::NoBroker);
         }
         let answer = match key {
@@ -328,7 +249,8 @@ impl FrontEnd {
             }),
             _ => return Err(Close::NotOffered(key, version)),
         };
-        Ok((answer?, matches!(key, ApiKey::Metadata | ApiKey::DescribeCluster)))
+        let tells = matches!(key, ApiKey::Metadata | ApiKey::DescribeCluster);
+        Ok((answer?, tells && view.knows_brokers()))
     }
 
     /// The current state of the cluster. Built without holding the lock; if two calls build it
@@ -344,11 +266,24 @@ impl FrontEnd {
 
 /// How long a request of `api` waits while no broker runs. ApiVersions is answered at once if the
 /// member may do so, since some clients wait only two seconds for it.
-fn broker_wait(api: i16, must_log_in: bool) -> Duration {
-    Duration::from_millis(match ApiKey::try_from(api) {
-        Ok(ApiKey::ApiVersions) if !must_log_in => 0,
-        Ok(ApiKey::ApiVersions | ApiKey::SaslHandshake) => KAFKA_LOGIN_WAIT_MS,
-        _ => KAFKA_BROKER_WAIT_MS,
+fn broker_wait(api: i16, must_log_in: bool, is_own_client: bool) -> Duration {
+    Duration::from_millis(if must_log_in || api == ApiKey::SaslHandshake.code() {
+        KAFKA_LOGIN_WAIT_MS
+    } else if is_own_client || api == ApiKey::ApiVersions.code() {
+        0
+    } else {
+        KAFKA_BROKER_WAIT_MS
+    })
+}
+
+/// Whether a request is ApiVersions from Ottla's own client.
+fn is_own_greeting(frame: Bytes) -> bool {
+    let mut body = Reader::new(frame);
+    decode_header(&mut body).is_ok_and(|header| {
+        header.api_key == ApiKey::ApiVersions
+            && !header.unsupported_api_versions
+            && ApiVersionsRequest::decode(&mut body, header.api_version)
+                .is_ok_and(|request| request.client_software_name.as_str() == OWN_SOFTWARE)
     })
 }
 

@@ -89,7 +89,7 @@ def run(binaries, mode, command, folder, servers):
     client = subprocess.Popen(["timeout", str(TIMEOUT_S), *command, bootstrap], env=os.environ | variables)
     try:
         if is_early:
-            until(lambda: count_logs_with("no broker is running"), "a coordinator has no broker for the client")
+            until(lambda: count_logs_with("no broker takes a Kafka client"), "a coordinator has no broker for the client")
             start_brokers()
         status = client.wait()
     finally:

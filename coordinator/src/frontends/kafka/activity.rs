@@ -4,11 +4,12 @@
 
 use tokio::time::Instant;
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Activity {
     requests: FrameCount,
     responses: FrameCount,
-    answered_at: Option<Instant>,
+    /// The broker's last bytes, or else the handover.
+    answered_at: Instant,
 }
 
 /// Counts the frames of a stream, each of which begins with its size in four bytes.
@@ -21,18 +22,22 @@ struct FrameCount {
 }
 
 impl Activity {
+    pub(super) fn new(now: Instant) -> Self {
+        Self { requests: FrameCount::default(), responses: FrameCount::default(), answered_at: now }
+    }
+
     pub(super) fn client_sent(&mut self, bytes: &[u8]) {
         self.requests.add(bytes);
     }
 
     pub(super) fn broker_sent(&mut self, bytes: &[u8], now: Instant) {
         self.responses.add(bytes);
-        self.answered_at = Some(now);
+        self.answered_at = now;
     }
 
     /// `None` while the client waits for a response.
     pub(super) fn idle_since(&self) -> Option<Instant> {
-        self.answered_at.filter(|_| self.responses.complete >= self.requests.complete)
+        (self.responses.complete >= self.requests.complete).then_some(self.answered_at)
     }
 }
 
@@ -75,8 +80,11 @@ mod tests {
 
     #[test]
     fn only_a_complete_request_without_its_response_keeps_a_connection_busy() {
-        let (mut activity, now) = (Activity::default(), Instant::now());
-        activity.client_sent(&FRAME.repeat(2));
+        let now = Instant::now();
+        let mut activity = Activity::new(now);
+        activity.client_sent(&FRAME[..5]);
+        assert_eq!(activity.idle_since(), Some(now));
+        activity.client_sent(&[&FRAME[5..], &FRAME].concat());
         activity.broker_sent(&FRAME, now);
         assert_eq!(activity.idle_since(), None);
         activity.broker_sent(&FRAME, now);

@@ -4,7 +4,6 @@
 //! order, and the next one is dialled as soon as one fails or hesitates. The client is introduced
 //! only to a broker that has answered.
 
-use std::fmt::Display;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
@@ -78,7 +77,7 @@ impl Gateway {
             || is_nearly_full(self.places.open_from(address), self.limits.connections_per_ip_max)
     }
 
-    pub(super) fn log_failure(&self, peer: SocketAddr, reason: &impl Display) {
+    pub(super) fn log_failure(&self, peer: SocketAddr, reason: &str) {
         if let Some(failures) = self.failures.count() {
             tracing::warn!(%peer, failures, "no broker takes a Kafka client: {reason}");
         }

@@ -30,7 +30,7 @@ pub(super) async fn relay(
     let Upstream { stream, route } = upstream;
     let (from_broker, to_broker) = tokio::io::split(stream);
     let (from_client, mut to_client) = tokio::io::split(client);
-    let activity = Mutex::default();
+    let activity = Mutex::new(Activity::new(Instant::now()));
     tokio::select! {
         Err(error) = pass_requests(read, from_client, to_broker, &activity) => Err(error),
         ended = pass_responses(from_broker, &mut to_client, &activity) => ended,
@@ -73,7 +73,11 @@ async fn pass_responses(
 async fn refill(buffer: &mut BytesMut, from: &mut (impl AsyncRead + Unpin)) -> io::Result<bool> {
     buffer.clear();
     buffer.reserve(RELAY_BUFFER_SIZE);
-    Ok(from.read_buf(buffer).await? > 0)
+    match from.read_buf(buffer).await {
+        // TLS without `close_notify`. The frames' sizes show whether anything is missing.
+        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(false),
+        read => Ok(read? > 0),
+    }
 }
 
 async fn write(to: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Result<()> {

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use ottla_common::coordination::client::{Client, ClientConfig, CoordinationClientError};
 use ottla_common::coordination::protocol::*;
+use ottla_common::kafka_client::{ClientOptions, Connection};
 use ottla_common::shutdown::Shutdown;
 use ottla_common::types::{MemberId, SessionId, Zxid};
 use ottla_testing::free_address;
@@ -276,7 +277,7 @@ async fn a_member_without_the_others_takes_nothing_and_says_so() {
 }
 
 #[tokio::test]
-async fn without_a_leader_zookeepers_clients_are_sent_to_the_next_member_at_once() {
+async fn without_a_leader_zookeepers_and_kafkas_clients_are_sent_to_the_next_member() {
     // A client that waits for a leader would time out.
     let mut trio = Trio::with_request_timeout(600_000).await;
     trio.until_synced("2").await;
@@ -286,6 +287,9 @@ async fn without_a_leader_zookeepers_clients_are_sent_to_the_next_member_at_once
     leadership.wait_for(|now| now.leader_id.is_none()).await.unwrap();
     let hello = ConnectRequest { time_out: 10_000, ..ConnectRequest::default() };
     assert!(ZooKeeperClient::hello(trio.address(1), &hello).await.is_none());
+    // Brokers may have registered with the others.
+    let (address, options) = (trio.address(1).to_string(), ClientOptions::default());
+    assert!(Connection::connect(&address, &options).await.is_err());
     trio.stop().await;
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use ottla_common::cluster_tree::*;
 use ottla_common::coordination::protocol::{Acl, CreateMode, Op, Request as ClientRequest};
+use ottla_common::kafka_client::{ClientOptions, Connection};
 use ottla_common::types::{BrokerId, TopicId, Uuid};
 use ottla_protocol::messages::api_versions::ApiVersionsRequest;
 use ottla_protocol::messages::describe_cluster::DescribeClusterRequest;
@@ -346,7 +347,17 @@ async fn a_request_waits_for_the_first_broker() {
 }
 
 #[tokio::test]
-async fn no_response_has_an_empty_list_of_brokers() {
+async fn our_own_client_is_told_the_topics_while_no_broker_runs() {
+    let member = TestMember::start().await;
+    put_topic(&mut member.connect().await, "t", 1, &[Some(1)]).await;
+    let (address, options) = (member.address.to_string(), ClientOptions::default());
+    let connection = Connection::connect(&address, &options).await.unwrap();
+    let response = connection.send(&asking(Some("t"), 0)).await.unwrap();
+    assert_eq!((response.brokers.len(), response.topics[0].partitions.len()), (0, 1));
+}
+
+#[tokio::test]
+async fn other_clients_never_get_an_empty_list_of_brokers() {
     let member = TestMember::start_with(|it| it.kafka_listener_name = Some("NONE".into())).await;
     put_broker(&mut member.connect().await, 1, &[("PLAINTEXT", 9092)]).await;
     let frame = encode_request(13, 1, None, &asking(Some("new"), 0)).unwrap();

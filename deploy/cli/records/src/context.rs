@@ -23,7 +23,7 @@ use one_cluster::{Listed, Pair, Side};
 #[derive(Args, Debug)]
 #[command(next_help_heading = "Global options")]
 pub struct GlobalArguments {
-    /// Brokers to connect to first: HOST:PORT,HOST:PORT…
+    /// Coordinators or brokers to ask first: HOST:PORT,HOST:PORT…
     /// [default: $OTTLA_BOOTSTRAP_SERVER, or 127.0.0.1:9092]
     #[arg(short, long, global = true, value_name = "ADDRESSES")]
     pub bootstrap_server: Option<String>,

@@ -1,0 +1,140 @@
+//! The search for a broker that takes one Kafka client: chooses the routes, waits while no broker
+//! runs, and decides whether the member may answer the client itself after a failure.
+
+use std::time::Duration;
+
+use ottla_common::cluster_tree::InterBrokerSecret;
+use ottla_common::handover::Introduction;
+use ottla_common::protected_mode::is_local;
+use tokio::time::Instant;
+
+use super::gateway::{self, Gateway, NoUpstream, Upstream};
+use super::routes::{self, ClientTraits, NoRoute, Route};
+use crate::frontends::{Arrival, Stream};
+use crate::limits::{HANDOVER_OPTIONAL_CONNECT_MS, HANDOVER_TIMEOUT_MS, KAFKA_BROKER_CHECK_MS};
+use crate::requests::Service;
+
+const CUT_OFF: &str = "this member is cut off from the ensemble, and may not know the brokers";
+
+pub(super) struct Search<'a> {
+    service: &'a Service,
+    /// `kafka.listener.name`.
+    listeners: &'a [String],
+    gateway: &'a Gateway,
+    progress: Progress,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Progress {
+    /// Nothing has failed yet.
+    Open,
+    /// No broker was running, but one may start.
+    Postponed,
+    /// No broker has judged the client.
+    Failed,
+    /// The member must not answer itself: a broker has declined the client, or the tree may be
+    /// outdated.
+    Barred,
+    /// A broker does not accept the client's certificate.
+    Refused,
+}
+
+impl<'a> Search<'a> {
+    pub(super) fn new(service: &'a Service, listeners: &'a [String], gateway: &'a Gateway) -> Self {
+        Self { service, listeners, gateway, progress: Progress::Open }
+    }
+
+    pub(super) fn progress(&self) -> Progress {
+        self.progress
+    }
+
+    /// Logs and counts only the first failure of a connection.
+    pub(super) fn fail(&mut self, arrival: &Arrival, progress: Progress, reason: &str) {
+        if std::mem::replace(&mut self.progress, progress) == Progress::Open {
+            self.service.options().metrics.failed_handovers.add_one();
+            self.gateway.log_failure(arrival.peer, reason);
+        }
+    }
+
+    /// Tries to hand over a client whose next request is of `api`, for `wait` if no broker runs.
+    pub(super) async fn run(
+        &mut self,
+        arrival: &Arrival,
+        api: i16,
+        wait: Duration,
+    ) -> Option<Upstream> {
+        let waits_until = Instant::now() + wait;
+        while matches!(self.progress, Progress::Open | Progress::Postponed) {
+            let (progress, reason) = match self.routes(arrival, api) {
+                Err(NoRoute::Undecided) => break,
+                Err(NoRoute::NoBroker) if self.is_cut_off() => (Progress::Barred, CUT_OFF.into()),
+                Err(reason @ NoRoute::NoBroker) => (Progress::Postponed, reason.to_string()),
+                Err(reason) => (Progress::Failed, reason.to_string()),
+                Ok(routes) => match self.hand_over(arrival, routes).await {
+                    Ok(upstream) => {
+                        self.service.options().metrics.handovers.add_one();
+                        return Some(upstream);
+                    }
+                    Err(NoUpstream::Refused) => {
+                        self.progress = Progress::Refused;
+                        break;
+                    }
+                    Err(NoUpstream::Declined(reason)) => (Progress::Barred, reason),
+                    Err(NoUpstream::Unavailable(reason)) if self.is_cut_off() => {
+                        (Progress::Barred, format!("{reason}; {CUT_OFF}"))
+                    }
+                    Err(NoUpstream::Unavailable(reason)) => (Progress::Failed, reason),
+                },
+            };
+            self.fail(arrival, progress, &reason);
+            if progress != Progress::Postponed || Instant::now() >= waits_until {
+                break;
+            }
+            tokio::time::sleep(Duration::from_millis(KAFKA_BROKER_CHECK_MS)).await;
+        }
+        None
+    }
+
+    fn is_cut_off(&self) -> bool {
+        let ensemble = self.service.ensemble();
+        !ensemble.is_led() || ensemble.is_stalled()
+    }
+
+    fn needs_login(&self, arrival: &Arrival) -> bool {
+        arrival.must_log_in || self.service.requires_login()
+    }
+
+    fn routes(&self, arrival: &Arrival, next_api: i16) -> Result<Vec<Route>, NoRoute> {
+        let client = ClientTraits {
+            has_tls: matches!(arrival.stream, Stream::Tls(_)),
+            needs_sasl: self.needs_login(arrival) && arrival.stream.peer_certificates().is_empty(),
+            next_api,
+        };
+        routes::routes(self.service.live().machine().tree(), self.listeners, client)
+    }
+
+    async fn hand_over(
+        &self,
+        arrival: &Arrival,
+        routes: Vec<Route>,
+    ) -> Result<Upstream, NoUpstream> {
+        let (address, own) = (arrival.peer, arrival.stream.socket().local_addr());
+        let client = Introduction {
+            address,
+            is_local: own.is_ok_and(|own| is_local(address.ip(), own.ip())),
+            needs_login: self.needs_login(arrival),
+            certificates: arrival.stream.peer_certificates(),
+        };
+        let no_secret = || NoUpstream::Unavailable("there is no inter-broker secret".to_owned());
+        let secret = self.secret().ok_or_else(no_secret)?;
+        let connect_timeout_ms =
+            if arrival.must_log_in { HANDOVER_TIMEOUT_MS } else { HANDOVER_OPTIONAL_CONNECT_MS };
+        gateway::hand_over(&client, routes, &secret, connect_timeout_ms).await
+    }
+
+    fn secret(&self) -> Option<InterBrokerSecret> {
+        let machine = self.service.live().machine();
+        let node = machine.tree().node(InterBrokerSecret::PATH)?;
+        InterBrokerSecret::decode(node.data()).ok()
+    }
+}
