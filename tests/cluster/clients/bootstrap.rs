@@ -91,6 +91,17 @@ async fn a_broker_keeps_serving_without_a_coordinator_and_reconnects_to_it() {
     assert!(stop.finish(TIMEOUT).await);
 }
 
+#[tokio::test]
+async fn a_call_that_fails_for_lack_of_brokers_says_so() {
+    let dir = ottla_testing::folder();
+    let (address, stop) = coordinator(dir.path(), "127.0.0.1:0").await;
+    let options = ClusterOptions { api_timeout_ms: 500, ..ClusterOptions::default() };
+    let admin = Admin::new(Cluster::connect(&[address.to_string()], options).await.unwrap());
+    let error = admin.create_topic(&NewTopic::new("t", 1, 1)).await.unwrap_err();
+    assert!(error.to_string().contains("no broker is running"), "{error}");
+    assert!(stop.finish(TIMEOUT).await);
+}
+
 /// Some clients use the bootstrap server's list of APIs for all brokers. A coordinator without a
 /// broker answers with its own.
 #[tokio::test]

@@ -33,6 +33,7 @@ impl<'a> Retries<'a> {
         error: ClientError,
     ) -> BoxFuture<'_, Result<(), ClientError>> {
         Box::pin(async move {
+            let error = self.explained(error);
             let pause = self.backoff.next(fastrand::f64());
             if Instant::now() + pause >= self.deadline {
                 return Err(error);
@@ -45,5 +46,17 @@ impl<'a> Retries<'a> {
             }
             Ok(())
         })
+    }
+
+    /// A coordinator that knows no broker answers Metadata, and resets the connection at any other
+    /// request. A pinned cluster has no brokers until its first refresh.
+    fn explained(&self, mut error: ClientError) -> ClientError {
+        if let ClientError::Disconnected { reason, .. } = &mut error
+            && self.cluster.inner.pinned.is_none()
+            && self.cluster.metadata().brokers.is_empty()
+        {
+            "no broker is running, or none has a listener for this client".clone_into(reason);
+        }
+        error
     }
 }
