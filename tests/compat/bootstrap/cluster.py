@@ -10,6 +10,7 @@ first, and the brokers only once a coordinator has failed to hand it over. With 
 """
 
 import os
+import re
 import subprocess
 import sys
 import tempfile
@@ -71,12 +72,12 @@ def run(binaries, mode, command, folder, servers):
     def knows_all(address):
         return all(broker in ottla(address, "cluster", "describe").stdout for broker in brokers)
 
-    def count_logs_with(text):
-        return sum(any(text in line for line in server.printed()) for server in servers)
+    def count_logs_with(pattern):
+        return sum(any(re.search(pattern, line) for line in server.printed()) for server in servers)
 
     is_early = mode.endswith("early")
     if is_early:
-        until(lambda: count_logs_with("coordinator member serves") == len(coordinators), "the ensemble has formed")
+        until(lambda: count_logs_with("became the leader|following member") == len(coordinators), "the ensemble has formed")
         servers[0].kill()
     else:
         start_brokers()
