@@ -45,8 +45,9 @@ def main(binaries: str) -> None:
         servers.start()
         start_broker(servers)
         for number in range(ROUNDS):
+            # librdkafka may send a group's requests to the old port until its session ends, and `close` waits for that.
             settings = {"bootstrap.servers": servers.coordinators, "auto.offset.reset": "earliest", "log_level": 0,
-                        "allow.auto.create.topics": True}
+                        "allow.auto.create.topics": True, "session.timeout.ms": 6000, "heartbeat.interval.ms": 1000}
             consumers = [Consumer(settings | {"group.id": f"{number}-{index}"}) for index in range(CONSUMERS)]
             for consumer in consumers:
                 consumer.subscribe(["moves"])
