@@ -175,6 +175,15 @@ impl Cluster {
         self.ask(self.any_connection(), None).await
     }
 
+    /// The live brokers, for a call that asks each of them. Fails if there is none, as a
+    /// coordinator may report: an empty result would say that nothing exists.
+    pub async fn all_brokers(&self) -> Result<Vec<BrokerId>, ClientError> {
+        let brokers: Vec<_> = self.refresh_all().await?.brokers.keys().copied().collect();
+        let code = if brokers.is_empty() { ErrorCode::BrokerNotAvailable } else { ErrorCode::None };
+        ClientError::check(|| "the cluster".to_owned(), code, Some("no broker is running"))?;
+        Ok(brokers)
+    }
+
     /// Requests metadata for `topics`, or for all if `None`, and merges it into the cache.
     async fn ask(
         &self,

@@ -97,8 +97,10 @@ async fn a_call_that_fails_for_lack_of_brokers_says_so() {
     let (address, stop) = coordinator(dir.path(), "127.0.0.1:0").await;
     let options = ClusterOptions { api_timeout_ms: 500, ..ClusterOptions::default() };
     let admin = Admin::new(Cluster::connect(&[address.to_string()], options).await.unwrap());
-    let error = admin.create_topic(&NewTopic::new("t", 1, 1)).await.unwrap_err();
-    assert!(error.to_string().contains("no broker is running"), "{error}");
+    let created = admin.create_topic(&NewTopic::new("t", 1, 1)).await.unwrap_err();
+    for error in [created, admin.list_groups().await.unwrap_err()] {
+        assert!(error.to_string().contains("no broker is running"), "{error}");
+    }
     assert!(stop.finish(TIMEOUT).await);
 }
 

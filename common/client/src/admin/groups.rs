@@ -27,9 +27,8 @@ use crate::membership::{TOPIC_NAMES_UNTIL, commit_topics};
 impl Admin {
     /// Lists the groups of all brokers, sorted by id.
     pub async fn list_groups(&self) -> Result<Vec<ListedGroup>, ClientError> {
-        let metadata = self.cluster.refresh_all().await?;
         let mut groups = Vec::new();
-        for broker in metadata.brokers.keys() {
+        for broker in &self.cluster.all_brokers().await? {
             let listed =
                 self.cluster.retry(|| async { self.groups_of(*broker).await?.list().await });
             groups.extend(listed.await?);

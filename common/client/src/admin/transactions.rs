@@ -97,9 +97,8 @@ impl Admin {
             transactional_id_pattern: filter.pattern.as_deref().map(Into::into),
             ..ListTransactionsRequest::default()
         };
-        let metadata = self.cluster.refresh_all().await?;
         let mut transactions = Vec::new();
-        for broker in metadata.brokers.keys() {
+        for broker in &self.cluster.all_brokers().await? {
             let response = self.cluster.retry(|| async {
                 let response = self.cluster.connection(*broker).await?.send(&request).await?;
                 check(&format!("transactions of broker {broker}"), response.error_code, None)?;

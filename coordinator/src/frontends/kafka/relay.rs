@@ -50,7 +50,12 @@ async fn pass_requests(
     loop {
         activity.lock().client_sent(&buffer);
         write(&mut broker, &buffer).await?;
-        if !refill(&mut buffer, &mut client).await? {
+        let has_more = match refill(&mut buffer, &mut client).await {
+            // TLS without `close_notify`. The frames' sizes show whether anything is missing.
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => false,
+            read => read?,
+        };
+        if !has_more {
             return broker.shutdown().await;
         }
     }
@@ -73,11 +78,7 @@ async fn pass_responses(
 async fn refill(buffer: &mut BytesMut, from: &mut (impl AsyncRead + Unpin)) -> io::Result<bool> {
     buffer.clear();
     buffer.reserve(RELAY_BUFFER_SIZE);
-    match from.read_buf(buffer).await {
-        // TLS without `close_notify`. The frames' sizes show whether anything is missing.
-        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(false),
-        read => Ok(read? > 0),
-    }
+    Ok(from.read_buf(buffer).await? > 0)
 }
 
 async fn write(to: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Result<()> {

@@ -95,9 +95,10 @@ impl<'a> Search<'a> {
         None
     }
 
+    /// An ordinary election does not count.
     fn is_cut_off(&self) -> bool {
         let ensemble = self.service.ensemble();
-        !ensemble.is_led() || ensemble.is_stalled()
+        self.service.is_leaderless() && !ensemble.is_led() || ensemble.is_stalled()
     }
 
     fn needs_login(&self, arrival: &Arrival) -> bool {

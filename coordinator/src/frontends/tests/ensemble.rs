@@ -289,7 +289,8 @@ async fn without_a_leader_zookeepers_and_kafkas_clients_are_sent_to_the_next_mem
     assert!(ZooKeeperClient::hello(trio.address(1), &hello).await.is_none());
     // Brokers may have registered with the others.
     let (address, options) = (trio.address(1).to_string(), ClientOptions::default());
-    assert!(Connection::connect(&address, &options).await.is_err());
+    let refused = async { while Connection::connect(&address, &options).await.is_ok() {} };
+    tokio::time::timeout(TIMEOUT, refused).await.expect("the member still serves Kafka's clients");
     trio.stop().await;
 }
 

@@ -108,9 +108,8 @@ async fn describe(output: Output, admin: &Admin) -> anyhow::Result<()> {
 async fn log_dirs(output: Output, admin: &Admin, topics: &[String]) -> anyhow::Result<()> {
     let names: Vec<&str> = topics.iter().map(String::as_str).collect();
     let wanted = (!names.is_empty()).then_some(names.as_slice());
-    let metadata = admin.cluster().refresh_all().await?;
     let mut rows: Vec<[Value; 5]> = Vec::new();
-    for broker in metadata.brokers.keys() {
+    for broker in &admin.cluster().all_brokers().await? {
         for dir in admin.describe_log_dirs(*broker, wanted).await? {
             for topic in &dir.topics {
                 for partition in &topic.partitions {

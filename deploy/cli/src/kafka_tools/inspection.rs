@@ -130,7 +130,8 @@ pub(crate) async fn log_dirs(arguments: &LogDirs) -> anyhow::Result<()> {
         return Err(misuse("Missing required argument \"[describe]\""));
     }
     let admin = Admin::new(arguments.common.cluster().await?);
-    let metadata = admin.cluster().refresh_all().await?;
+    admin.cluster().all_brokers().await?;
+    let metadata = admin.cluster().metadata();
     let asked = &arguments.broker_list;
     let joined = |ids: Vec<i32>| ids.iter().map(i32::to_string).collect::<Vec<_>>().join(",");
     let missing: Vec<i32> = asked

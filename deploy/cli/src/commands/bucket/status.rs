@@ -14,6 +14,7 @@ const BROKER_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) async fn run(context: &Context) -> anyhow::Result<()> {
     let (cluster, output) = (context.cluster().await?, context.output);
+    cluster.all_brokers().await?;
     let status = BucketStatus::read(&cluster, BROKER_TIMEOUT).await;
     if status.url.is_none() && status.problems.is_empty() {
         match status.silent_brokers.is_empty() {
