@@ -28,7 +28,7 @@ pub(super) struct Search<'a> {
 pub(super) enum Progress {
     /// Nothing has failed yet.
     Open,
-    /// No broker was running, but one may start.
+    /// No broker was running, or the member had no leader. Either may change soon.
     Postponed,
     /// No broker has judged the client.
     Failed,
@@ -83,11 +83,17 @@ impl<'a> Search<'a> {
                     Err(NoUpstream::Unavailable(reason)) if self.is_cut_off() => {
                         (Progress::Barred, format!("{reason}; {CUT_OFF}"))
                     }
+                    Err(NoUpstream::Unavailable(reason)) if !self.service.ensemble().is_led() => {
+                        (Progress::Postponed, reason)
+                    }
                     Err(NoUpstream::Unavailable(reason)) => (Progress::Failed, reason),
                 },
             };
             self.fail(arrival, progress, &reason);
-            if progress != Progress::Postponed || Instant::now() >= waits_until {
+            // Without a leader, the tree may be outdated. Either an election ends soon, or the
+            // member counts as cut off.
+            let is_over = Instant::now() >= waits_until && self.service.ensemble().is_led();
+            if progress != Progress::Postponed || is_over {
                 break;
             }
             tokio::time::sleep(Duration::from_millis(KAFKA_BROKER_CHECK_MS)).await;

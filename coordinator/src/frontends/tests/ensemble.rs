@@ -289,8 +289,7 @@ async fn without_a_leader_zookeepers_and_kafkas_clients_are_sent_to_the_next_mem
     assert!(ZooKeeperClient::hello(trio.address(1), &hello).await.is_none());
     // Brokers may have registered with the others.
     let (address, options) = (trio.address(1).to_string(), ClientOptions::default());
-    let refused = async { while Connection::connect(&address, &options).await.is_ok() {} };
-    tokio::time::timeout(TIMEOUT, refused).await.expect("the member still serves Kafka's clients");
+    assert!(Connection::connect(&address, &options).await.is_err());
     trio.stop().await;
 }
 
