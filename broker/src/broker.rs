@@ -203,7 +203,7 @@ impl Broker {
         let pages = BrokerPages {
             parts: parts.clone(),
             broker_epoch: broker_epoch.clone(),
-            connections: limits.connections.clone(),
+            connections: limits.broker_wide(),
             connection_limits: limits.connection_limits(),
             requests: limits.requests.clone(),
             role_check: Arc::default(),
@@ -212,7 +212,7 @@ impl Broker {
             coordinators: CoordinatorSurvey::default(),
         };
         let http_address = monitoring::start(&config, pages, &background).await?;
-        let registrar = joining::registrar(&config, &client, &seen, &addresses, &protected_mode);
+        let registrar = joining::registrar(&parts, &client, &seen, &addresses, &protected_mode);
         let is_leaving = registrar.is_leaving.clone();
         background.spawn(registrar.run(registered, background.clone()));
         background.spawn(contact::watch(client.clone(), background.clone()));

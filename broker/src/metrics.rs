@@ -44,6 +44,10 @@ pub struct Metrics {
     pub authorization_denials: Counter,
     /// Failed SASL logins, TLS handshakes and inter-broker handshakes.
     pub failed_logins: Counter,
+    /// The successful ones, without TLS handshakes that name no client.
+    pub logins: Counter,
+    /// Connections closed because their client has not logged in again in time.
+    pub expired_logins: Counter,
     /// Batches that failed schema validation, whether they were refused or only logged.
     pub failed_schema_validations: Counter,
     /// Replicas removed from the ISRs of local leaders because they lagged.
@@ -121,6 +125,8 @@ impl Default for Metrics {
             refused_schemas: Counter::default(),
             authorization_denials: Counter::default(),
             failed_logins: Counter::default(),
+            logins: Counter::default(),
+            expired_logins: Counter::default(),
             failed_schema_validations: Counter::default(),
             isr_shrinks: Counter::default(),
             isr_expands: Counter::default(),

@@ -53,7 +53,7 @@ pub(crate) struct BrokerPages {
     pub parts: Arc<Parts>,
     /// The broker epoch; `None` while this broker is not registered.
     pub broker_epoch: watch::Receiver<Option<i64>>,
-    pub connections: SharedLimits,
+    pub connections: [SharedLimits; 2],
     /// Every limit that can refuse a connection.
     pub connection_limits: Vec<SharedLimits>,
     pub requests: MemoryBudget,
@@ -153,6 +153,7 @@ impl Pages for BrokerPages {
         full.chain(logs)
             .chain(troubles::slow_disks(&self.parts))
             .chain(self.connection_limits.iter().filter_map(SharedLimits::recent_refusal))
+            .chain(self.parts.dynamic.at(&self.parts.image.load()).problem())
             .chain(silence)
             .chain(self.coordinators.warnings())
             .chain(problems)
@@ -251,7 +252,8 @@ impl Figures {
                     metrics.throttled_connections.get()
                 }),
                 ("refused_connections", "Connections beyond max.connections or the open files", {
-                    pages.connections.counts().refused + parts.descriptors.clients.counts().refused
+                    let limits = pages.connections.iter().chain([&parts.descriptors.clients]);
+                    limits.map(|limit| limit.counts().refused).sum()
                 }),
                 ("stalled_connections", "Connections closed because clients did not read", {
                     parts.unread.closed()
@@ -261,6 +263,10 @@ impl Figures {
                 }),
                 ("dropped_audit_lines", "Lines missing from the audit log", {
                     pages.parts.audit.as_ref().map_or(0, |log| log.dropped_lines())
+                }),
+                ("logins", "Successful logins by SASL or certificate", metrics.logins.get()),
+                ("expired_logins", "Connections closed because their login was not renewed", {
+                    metrics.expired_logins.get()
                 }),
                 ("failed_logins", "Failed SASL logins and TLS handshakes", {
                     metrics.failed_logins.get()
@@ -363,7 +369,9 @@ fn gauges(pages: &BrokerPages) -> Vec<GaugeFigure> {
         ("trash_size_bytes", "Size of the discarded records in the trash", {
             dirs.iter().map(|dir| dir.trash().size_bytes()).sum::<u64>() as f64
         }),
-        ("connections", "Open client connections", pages.connections.counts().open as f64),
+        ("connections", "Open client connections", {
+            pages.connections.iter().map(|limit| limit.counts().open).sum::<usize>() as f64
+        }),
         ("unread_reply_bytes", "Memory held by replies that clients have not read", {
             parts.unread.size() as f64
         }),

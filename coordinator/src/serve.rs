@@ -15,6 +15,7 @@ use ottla_common::process::{freed_memory, open_files};
 use ottla_common::shutdown::{self, Shutdown};
 
 use crate::config::Config;
+use crate::config::zookeeper::TlsOptions;
 use crate::server::Server;
 use crate::zoo_cfg::{self, ZooKeeperFolders};
 use crate::zookeeper_data;
@@ -86,6 +87,7 @@ impl Serve {
             }
         }
         providers::fill_in(&mut settings)?;
+        warnings.extend(TlsOptions::unused(&settings));
         Ok(Configured { settings, warnings, zookeeper })
     }
 }
@@ -151,11 +153,8 @@ async fn run_member(config: Config) -> anyhow::Result<()> {
 mod tests {
     use super::*;
 
-    #[test]
-    fn a_provider_fills_in_the_token() {
+    fn configured(text: &str) -> Configured {
         let file = tempfile::NamedTempFile::new().unwrap();
-        let text = "data.dir=/d\nconfig.providers=env\nhttp.auth.token=${env:CARGO_PKG_NAME}\n\
-            config.providers.env.param.allowlist.pattern=CARGO_.*";
         std::fs::write(&file, text).unwrap();
         let serve = Serve {
             id: None,
@@ -166,7 +165,23 @@ mod tests {
             zoo_cfg: None,
             properties: Vec::new(),
         };
-        let config = Config::from_settings(&serve.configured().unwrap().settings).unwrap();
+        serve.configured().unwrap()
+    }
+
+    #[test]
+    fn a_provider_fills_in_the_token() {
+        let text = "data.dir=/d\nconfig.providers=env\nhttp.auth.token=${env:CARGO_PKG_NAME}\n\
+            config.providers.env.param.allowlist.pattern=CARGO_.*";
+        let config = Config::from_settings(&configured(text).settings).unwrap();
         assert_eq!(config.access.http_token.unwrap().expose(), env!("CARGO_PKG_NAME"));
+    }
+
+    #[test]
+    fn stores_without_a_tls_port_get_a_warning() {
+        let warning =
+            "tls.key.store has no effect without tls.listen: clients connect in plaintext";
+        assert_eq!(configured("tls.key.store=a.pem").warnings, [warning]);
+        assert!(configured("tls.key.store=a.pem\ntls.listen=localhost:0").warnings.is_empty());
+        assert!(configured("tls.key.store=a.pem\npeer.tls=true").warnings.is_empty());
     }
 }

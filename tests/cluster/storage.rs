@@ -4,3 +4,4 @@ mod log_dirs;
 mod open_files;
 mod released_data;
 mod trash;
+mod unusable;

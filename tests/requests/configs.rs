@@ -72,9 +72,13 @@ async fn limits_show_in_the_responses() {
     let described = client.call(0, &DescribeTopicPartitionsRequest::default()).await.unwrap();
     assert!(described.topics[0].partitions.len() == 1 && described.next_cursor.is_some());
 
-    let delete = DeleteTopicsRequest { topic_names: vec!["t".into()], ..Default::default() };
-    let refused = client.call(5, &delete).await.unwrap().responses[0].error_code;
-    assert_eq!(refused, ErrorCode::TopicDeletionDisabled.code());
+    let topic_names = vec!["t".into(), "missing".into()];
+    let delete = DeleteTopicsRequest { topic_names, ..Default::default() };
+    for (version, error) in [(5, ErrorCode::TopicDeletionDisabled), (2, ErrorCode::InvalidRequest)]
+    {
+        let refused = client.call(version, &delete).await.unwrap().responses;
+        assert_eq!([refused[0].error_code, refused[1].error_code], [error.code(); 2]);
+    }
 
     let telemetry = client.call(0, &GetTelemetrySubscriptionsRequest::default()).await.unwrap();
     assert_eq!(telemetry.telemetry_max_bytes, 7);

@@ -85,6 +85,19 @@ async fn a_cordon_in_the_file_holds_until_it_is_lifted_at_run_time() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_cordon_holds_while_its_broker_is_down() {
+    let mut brokers = Brokers::start(1, &[]).await.unwrap();
+    brokers.set_property(CORDON, Some("*"));
+    brokers.start_broker(2).await.unwrap();
+    brokers.stop_broker(2).await.unwrap();
+    let running = || brokers.broker(1).parts().image.load().brokers.len();
+    eventually(async || (running() == 1).then_some(())).await;
+    let mut client = brokers.client(1).await.unwrap();
+    assert_eq!(place(&mut client, "t", &[1, 2]).await, ErrorCode::InvalidReplicaAssignment);
+    brokers.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_follower_tells_its_offsets_to_a_debugging_tool() {
     let brokers = Brokers::start(2, &[]).await.unwrap();
     let (mut leader, mut follower) =

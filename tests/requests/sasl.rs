@@ -241,6 +241,9 @@ async fn our_client_outlives_a_session_that_ends_for_others() {
         first.and(second).unwrap();
     }
     ours.send(&request).await.unwrap();
+    let metrics = &brokers.broker(1).parts().metrics;
+    assert_eq!(metrics.expired_logins.get(), 1);
+    assert!(metrics.logins.get() >= 3, "two clients, and ours again");
     brokers.stop().await;
 }
 

@@ -102,7 +102,7 @@ impl ConsumerGroupSettings {
             ("consumer.assignment.interval.ms", &mut self.assignment_interval_ms),
         ];
         for (key, setting) in settings {
-            let value = overrides.get(key).and_then(|value| value.parse().ok());
+            let value = overrides.get(key).and_then(|value| value.trim().parse().ok());
             *setting = value.filter(|value| *value >= 0).unwrap_or(*setting);
         }
     }

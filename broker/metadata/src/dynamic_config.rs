@@ -4,7 +4,9 @@
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use ottla_common::cluster_tree::ConfigKind;
 
+use crate::config::broker::UsableOverrides;
 use crate::config::group_bounds::capped;
 use crate::config::{BrokerConfig, BrokerLayers, Overrides, TopicConfig};
 use crate::image::MetadataImage;
@@ -19,6 +21,8 @@ pub struct DynamicConfig {
 
 pub struct EffectiveConfig {
     pub config: BrokerConfig,
+    usable: UsableOverrides,
+    /// As they are stored.
     own: Arc<Overrides>,
     all: Arc<Overrides>,
 }
@@ -26,19 +30,40 @@ pub struct EffectiveConfig {
 impl EffectiveConfig {
     /// The settings as text, for requests that describe or validate configs.
     pub fn layers(&self) -> BrokerLayers<'_> {
-        self.config.layers(&self.own, &self.all)
+        self.config.layers(&self.usable.own, &self.usable.all)
+    }
+
+    /// Names the dynamic configs that contradict others, and so are not in effect.
+    pub fn problem(&self) -> Option<String> {
+        let names = self.usable.ignored.join(", ");
+        (!names.is_empty()).then(|| {
+            format!(
+                "ignoring dynamic configs that do not fit this broker's other configs: {names}; \
+                 change or delete them"
+            )
+        })
     }
 
     /// A group's own configs, held to this broker's bounds.
     pub fn group_overrides(&self, image: &MetadataImage, group: &str) -> Arc<Overrides> {
         capped(image.group_overrides(group), &self.layers())
     }
+
+    /// The groups whose configs lie beyond this broker's bounds.
+    pub fn capped_groups(&self, image: &MetadataImage) -> Vec<String> {
+        let configs = image.other_configs.iter();
+        let changed = configs.filter(|((kind, group), stored)| {
+            *kind == ConfigKind::Groups && self.group_overrides(image, group) != stored.value
+        });
+        changed.map(|((_, group), _)| group.clone()).collect()
+    }
 }
 
 impl DynamicConfig {
     pub fn new(started_with: Arc<BrokerConfig>) -> Self {
         let config = BrokerConfig::clone(&started_with);
-        let first = EffectiveConfig { config, own: Arc::default(), all: Arc::default() };
+        let usable = UsableOverrides::default();
+        let first = EffectiveConfig { config, usable, own: Arc::default(), all: Arc::default() };
         Self { started_with, last: Arc::new(ArcSwap::from_pointee(first)) }
     }
 
@@ -55,8 +80,9 @@ impl DynamicConfig {
         if last.own == own && last.all == all {
             return last;
         }
-        let config = self.started_with.with_overrides(&own, &all);
-        let next = Arc::new(EffectiveConfig { config, own, all });
+        let usable = self.started_with.usable(&own, &all);
+        let config = self.started_with.with_usable(&usable);
+        let next = Arc::new(EffectiveConfig { config, usable, own, all });
         self.last.store(next.clone());
         next
     }

@@ -249,7 +249,7 @@ impl MetadataImage {
         self.topic_configs.get(name).map(|config| config.value.clone()).unwrap_or_default()
     }
 
-    pub(crate) fn broker_overrides(&self, id: BrokerId) -> Arc<Overrides> {
+    pub fn broker_overrides(&self, id: BrokerId) -> Arc<Overrides> {
         let config = self.broker_configs.get(&id.to_string());
         config.map(|config| config.value.clone()).unwrap_or_default()
     }
@@ -315,16 +315,26 @@ impl MetadataImage {
         single.chain(pairs)
     }
 
-    /// Whether new replicas may be placed on a broker: it is live, not shutting down, and not
-    /// cordoned (KIP-1066).
+    /// Whether new replicas may be placed on a broker: it creates logs, and is not cordoned
+    /// (KIP-1066).
     pub fn takes_replicas(&self, id: BrokerId) -> bool {
-        self.is_electable(id) && !self.is_cordoned(id)
+        self.creates_logs(id) && !self.is_cordoned(id)
     }
 
-    /// Whether all log directories of a broker are cordoned. Of a broker that is down, only a `*`
-    /// that was set at run time is known.
+    /// Whether a broker is live, not shutting down, and has opened all its log directories.
+    pub fn creates_logs(&self, id: BrokerId) -> bool {
+        self.brokers.get(&id).is_some_and(|broker| !broker.log_dirs.is_incomplete)
+            && self.is_electable(id)
+    }
+
+    /// Whether all log directories of a broker are cordoned. Of a broker that is down, the image
+    /// knows only a `*` that was set at run time.
     pub fn is_cordoned(&self, id: BrokerId) -> bool {
-        let registered = self.brokers.get(&id).map(|broker| &broker.log_dirs);
+        self.is_cordoned_with(id, self.brokers.get(&id).map(|broker| &broker.log_dirs))
+    }
+
+    /// [`Self::is_cordoned`] for a broker that has, or had, these directories.
+    pub fn is_cordoned_with(&self, id: BrokerId, registered: Option<&RegisteredLogDirs>) -> bool {
         let cordon = match self.broker_overrides(id).get(CORDON_KEY) {
             Some(text) => Cordon::parse(text),
             None => Cordon(registered.map(|dirs| dirs.cordoned.clone()).unwrap_or_default()),

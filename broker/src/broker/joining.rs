@@ -71,7 +71,8 @@ pub(crate) async fn give_up_lost(
     let producers = logs.logs().into_iter().flat_map(|log| log.active_producers());
     parts.producer_ids.continue_above(producers.map(|producer| producer.producer_id));
     let rack = parts.config.rack.clone();
-    let directories = DirectoryRecord { client: client.clone(), broker_id, logs, endpoints, rack };
+    let (client, log_dirs) = (client.clone(), registered_log_dirs(parts));
+    let directories = DirectoryRecord { client, broker_id, logs, endpoints, rack, log_dirs };
     coordinator.until_answered(async || directories.advance().await).await?;
     background.spawn(directories.clone().run(background.clone()));
     Ok(directories)
@@ -87,14 +88,23 @@ pub(crate) fn advertised(
     config.advertised_endpoints(&ports, &host_name)
 }
 
+fn registered_log_dirs(parts: &Parts) -> RegisteredLogDirs {
+    let paths = parts.config.log_dirs.iter().map(|dir| dir.to_string_lossy().into_owned());
+    RegisteredLogDirs {
+        paths: paths.collect(),
+        cordoned: parts.config.cordon.0.clone(),
+        is_incomplete: parts.replicas.logs().lacks_directory(),
+    }
+}
+
 pub(crate) fn registrar(
-    config: &BrokerConfig,
+    parts: &Parts,
     client: &Client,
     image: &ImageHandle,
     addresses: &BTreeMap<String, SocketAddr>,
     protected_mode: &ProtectedMode,
 ) -> Registrar {
-    let paths = config.log_dirs.iter().map(|dir| dir.to_string_lossy().into_owned()).collect();
+    let config = &parts.config;
     let previous = previous_registration(config, client);
     Registrar {
         registration: BrokerRegistration {
@@ -110,7 +120,7 @@ pub(crate) fn registrar(
             reads_groups: config.sasl.reads_groups(),
             keeps_outcomes: true,
             watches_disks: true,
-            log_dirs: RegisteredLogDirs { paths, cordoned: config.cordon.0.clone() },
+            log_dirs: registered_log_dirs(parts),
             has_bucket: config.bucket.url.is_some(),
             registered_at_ms: wall_time_ms(),
             ..BrokerRegistration::default()

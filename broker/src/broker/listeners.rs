@@ -119,7 +119,10 @@ pub(crate) fn serve_all(
     serving: &Shutdown,
 ) {
     let handlers = Arc::new(Handlers::new(parts.clone()));
+    let has_several = listeners.len() > 1;
     for bound in listeners {
+        let is_apart = has_several && bound.name == config.inter_broker_listener;
+        let connections = if is_apart { &limits.between_brokers } else { &limits.connections };
         if let Some(tls) = &bound.tls {
             parts.metrics.certificates.watch(&bound.name, &tls.acceptor, &parts.problems, serving);
         }
@@ -128,7 +131,7 @@ pub(crate) fn serve_all(
             protocol: bound.protocol,
             tls: bound.tls,
             rules: connection_rules(config),
-            connections: limits.connections.clone(),
+            connections: connections.clone(),
             own_connections: own.connections,
             descriptors: limits.descriptors.clone(),
             creation_rate: own.creation_rate,

@@ -14,6 +14,7 @@ use ottla_common::cluster_tree::{ConfigKind, ConfigOverrides, DEFAULT_ENTITY, En
 use ottla_common::coordination::client::{Client, CoordinationClientError};
 use ottla_common::net::{ConnectionLimits, LimitKeys, SharedLimits};
 use ottla_common::process::open_files::files_allowed;
+use ottla_common::quantities::some_of;
 use ottla_common::shutdown::Shutdown;
 use ottla_metadata::config::Overrides;
 use ottla_metadata::config::broker::{BrokerConfig, LogsConfig, NetworkConfig};
@@ -51,6 +52,9 @@ const OWN_LIMIT_KEYS: LimitKeys =
 #[derive(Clone, Debug)]
 pub(crate) struct ListenerLimits {
     pub connections: SharedLimits,
+    /// Takes the place of `connections` for the inter-broker listener, if there are others, so that
+    /// their clients cannot keep brokers out. It has the same limits.
+    pub between_brokers: SharedLimits,
     /// By listener name in lower case.
     pub each: Arc<BTreeMap<String, OwnLimits>>,
     /// Limits the memory of responses that clients have not read yet.
@@ -64,7 +68,13 @@ impl ListenerLimits {
     /// Every limit that can refuse a connection.
     pub(super) fn connection_limits(&self) -> Vec<SharedLimits> {
         let own = self.each.values().map(|own| &own.connections);
-        [&self.connections, &self.descriptors.clients].into_iter().chain(own).cloned().collect()
+        let shared = [&self.connections, &self.between_brokers, &self.descriptors.clients];
+        shared.into_iter().chain(own).cloned().collect()
+    }
+
+    /// What counts connections against `max.connections`. Each connection is in one of them.
+    pub(super) fn broker_wide(&self) -> [SharedLimits; 2] {
+        [self.connections.clone(), self.between_brokers.clone()]
     }
 
     /// Applies the connection limits and creation rates of single listeners. The broker-wide
@@ -118,8 +128,10 @@ impl LiveConfig {
         background: Shutdown,
     ) -> Self {
         let started_with = dynamic.started_with();
+        let limits = connection_limits(&started_with.network);
         let listeners = ListenerLimits {
-            connections: SharedLimits::new(connection_limits(&started_with.network), LIMIT_KEYS),
+            connections: SharedLimits::new(limits, LIMIT_KEYS),
+            between_brokers: SharedLimits::new(limits, LIMIT_KEYS),
             each: Arc::new(started_with.listeners.iter().map(own_limits).collect()),
             unread: UnreadReplies::of_this_machine(),
             requests: match started_with.network.queued_max_request_bytes {
@@ -148,6 +160,14 @@ impl LiveConfig {
         self.cordon(config, image);
         if !delta.broker_configs {
             return;
+        }
+        if let Some(problem) = effective.problem() {
+            warn!("{problem}");
+        }
+        let capped = effective.capped_groups(image);
+        if !capped.is_empty() {
+            let groups = some_of(&capped, 3);
+            warn!(?groups, "group configs beyond this broker's group.* bounds are held to them");
         }
         if config.tls != self.dynamic.started_with().tls {
             warn!("ssl.* configs that were set at run time have no effect; move them to the file");
@@ -186,13 +206,16 @@ impl LiveConfig {
         let limits = connection_limits(network);
         let known = known_addresses(&network.max_connections_per_ip_overrides);
         let is_complete = known.len() == network.max_connections_per_ip_overrides.len();
-        self.listeners.connections.set(limits, known);
+        let connections = self.listeners.broker_wide();
+        let set = move |overrides: &BTreeMap<IpAddr, usize>| {
+            connections.iter().for_each(|shared| shared.set(limits, overrides.clone()));
+        };
+        set(&known);
         if is_complete {
             return;
         }
         // Names are resolved in the background: a slow DNS server must not delay the image.
         let (network, held) = (network.clone(), Arc::clone(&self.network));
-        let connections = self.listeners.connections.clone();
         let shutdown = self.background.clone();
         let look_up = async move {
             let found = tokio::select! {
@@ -201,7 +224,7 @@ impl LiveConfig {
             };
             let held = held.lock();
             if held.as_ref() == Some(&network) {
-                connections.set(limits, found);
+                set(&found);
             }
         };
         self.runtime.spawn(look_up);

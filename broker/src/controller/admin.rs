@@ -167,7 +167,7 @@ impl ClusterAdmin {
         image: &MetadataImage,
         place: impl Fn(&KnownBrokers<'_>) -> Placed,
     ) -> Placed {
-        let refusal = match place(&KnownBrokers { image, away: Vec::new() }) {
+        let refusal = match place(&KnownBrokers { image, away: BTreeMap::new() }) {
             Ok(placed) => return Ok(placed),
             Err(error) => error,
         };
@@ -178,7 +178,14 @@ impl ClusterAdmin {
         }
         let names = self.client.children(BrokerDirectories::PARENT).await?;
         let known = names.iter().filter_map(|name| name.parse().ok().map(BrokerId));
-        place(&KnownBrokers { image, away: known.filter(|id| !image.is_electable(*id)).collect() })
+        let mut away = BTreeMap::new();
+        for id in known.filter(|id| !image.creates_logs(*id)) {
+            let Some((data, _)) = self.client.get(&BrokerDirectories::path(id)).await? else {
+                continue;
+            };
+            away.insert(id, BrokerDirectories::decode(&data).unwrap_or_default().log_dirs);
+        }
+        place(&KnownBrokers { image, away })
     }
 
     /// After a write with an unknown outcome: checks whether the topic in the tree is ours.

@@ -12,8 +12,8 @@ use ottla_metadata::config::BrokerLayers;
 use ottla_metadata::config::cordon::{CORDON_KEY, Cordon};
 use ottla_metadata::config::dynamic::{
     Alteration, BrokerScope, Refusal, alter_broker, alter_client_metrics, alter_group, alter_topic,
-    check_reconfiguration, check_tiering_change, is_tiered, replace_broker, replace_client_metrics,
-    replace_group, replace_topic,
+    check_reconfiguration, check_relations, check_tiering_change, is_tiered, replace_broker,
+    replace_client_metrics, replace_group, replace_topic,
 };
 use ottla_metadata::features::MetadataKind;
 use ottla_metadata::image::Overrides;
@@ -125,10 +125,28 @@ impl ClusterAdmin {
                 }
             };
             check_reconfiguration(before, after)?;
-            self.check_cordon(current, &next)?;
+            match scope {
+                BrokerScope::One => self.check_cordon(current, &next)?,
+                BrokerScope::All => self.check_on_every_broker(before, after)?,
+            }
             Ok(next)
         };
         self.change_config(ConfigKind::Brokers, &name, next, validate_only).await
+    }
+
+    /// A new default must also fit the dynamic configs of each running broker.
+    fn check_on_every_broker(
+        &self,
+        before: BrokerLayers<'_>,
+        after: BrokerLayers<'_>,
+    ) -> Result<(), Refusal> {
+        let image = self.image.load();
+        image.brokers.keys().try_for_each(|id| {
+            let own = &*image.broker_overrides(*id);
+            check_relations(BrokerLayers { own, ..before }, BrokerLayers { own, ..after }).map_err(
+                |found| Refusal::InvalidRequest(format!("On broker {id}: {}", found.message())),
+            )
+        })
     }
 
     /// Checks a new value of `cordoned.log.dirs`. Only the broker itself takes such a change.

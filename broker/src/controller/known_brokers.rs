@@ -1,8 +1,9 @@
 //! Chooses the brokers for new replicas: live brokers and, if there are too few of them, brokers
 //! that are known but currently down.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
+use ottla_common::cluster_tree::RegisteredLogDirs;
 use ottla_common::placement::{PlacementRequest, ReplicaCandidate, place};
 use ottla_common::types::BrokerId;
 use ottla_metadata::image::MetadataImage;
@@ -12,8 +13,9 @@ use super::admin_error::AdminError;
 
 pub(crate) struct KnownBrokers<'a> {
     pub image: &'a MetadataImage,
-    /// Brokers that have been part of the cluster, but are down or shutting down.
-    pub away: Vec<BrokerId>,
+    /// Brokers that have been part of the cluster, but are down, are shutting down or lack a log
+    /// directory; with the directories that they have recorded.
+    pub away: BTreeMap<BrokerId, RegisteredLogDirs>,
 }
 
 /// The replicas of each partition.
@@ -31,7 +33,7 @@ impl KnownBrokers<'_> {
         let live: Vec<ReplicaCandidate> =
             live.map(|b| ReplicaCandidate { broker_id: b.id, rack: b.rack.clone() }).collect();
         let away: Vec<BrokerId> =
-            self.away.iter().copied().filter(|id| !self.image.is_cordoned(*id)).collect();
+            self.away.keys().copied().filter(|id| !self.is_cordoned(*id)).collect();
         let count = live.len() + away.len();
         let on_live = replication_factor.min(live.len());
         // Random for added partitions, too: otherwise many topics that grow in the same way would
@@ -51,8 +53,10 @@ impl KnownBrokers<'_> {
                      log directories cordoned."
                 ),
             };
-            let text =
-                format!("Unable to replicate the partition {replication_factor} time(s): {reason}");
+            let text = format!(
+                "Unable to replicate the partition {replication_factor} time(s): {reason}{}",
+                self.missing_directory()
+            );
             AdminError::new(ErrorCode::InvalidReplicationFactor, text)
         })?;
         // Fills up with brokers that are away, starting at another one for each partition.
@@ -79,26 +83,40 @@ impl KnownBrokers<'_> {
             ));
         }
         let is_known =
-            |id: &&BrokerId| self.image.brokers.contains_key(id) || self.away.contains(id);
+            |id: &&BrokerId| self.image.brokers.contains_key(id) || self.away.contains_key(id);
         if let Some(unknown) = replicas.iter().find(|id| !is_known(id)) {
             return refused(format!(
                 "The manual partition assignment includes broker {unknown}, but no such broker is \
                  registered."
             ));
         }
-        if let Some(cordoned) = replicas.iter().find(|id| self.image.is_cordoned(**id)) {
+        if let Some(cordoned) = replicas.iter().find(|id| self.is_cordoned(**id)) {
             return refused(format!(
                 "The manual partition assignment includes broker {cordoned}, but all its log \
                  directories are cordoned."
             ));
         }
-        if !replicas.iter().any(|id| self.image.is_electable(*id)) {
+        if !replicas.iter().any(|id| self.image.creates_logs(*id)) {
             return refused(format!(
                 "All brokers specified in the manual partition assignment for partition \
-                 {partition} are fenced or in controlled shutdown."
+                 {partition} are fenced or in controlled shutdown.{}",
+                self.missing_directory()
             ));
         }
         Ok(())
+    }
+
+    fn is_cordoned(&self, id: BrokerId) -> bool {
+        let registered = self.image.brokers.get(&id).map(|broker| &broker.log_dirs);
+        self.image.is_cordoned_with(id, registered.or(self.away.get(&id)))
+    }
+
+    /// What Kafka's messages leave out, as a sentence to append.
+    fn missing_directory(&self) -> String {
+        let lacking = self.image.brokers.values().find(|broker| broker.log_dirs.is_incomplete);
+        lacking.map_or_else(String::new, |broker| {
+            format!(" Broker {} creates no logs while a log directory of it is missing.", broker.id)
+        })
     }
 }
 
@@ -113,6 +131,10 @@ mod tests {
         numbers.iter().copied().map(BrokerId).collect()
     }
 
+    fn away(numbers: &[i32]) -> BTreeMap<BrokerId, RegisteredLogDirs> {
+        ids(numbers).into_iter().map(|id| (id, RegisteredLogDirs::default())).collect()
+    }
+
     fn live(brokers: &[i32]) -> MetadataImage {
         let mut image = MetadataImage::default();
         for id in ids(brokers) {
@@ -124,7 +146,7 @@ mod tests {
     #[test]
     fn brokers_that_are_down_are_used_if_there_are_too_few_live_ones() {
         let mut image = live(&[1, 2]);
-        let known = KnownBrokers { image: &image, away: ids(&[3, 4]) };
+        let known = KnownBrokers { image: &image, away: away(&[3, 4]) };
         let placed = known.place(0, 4, 3).unwrap();
         for (number, replicas) in placed.iter().enumerate() {
             let mut first = replicas[..2].to_vec();
@@ -140,7 +162,7 @@ mod tests {
         let cordoned = Overrides::from([("cordoned.log.dirs".to_owned(), "*".to_owned())]);
         let cordoned = Guarded { value: Arc::new(cordoned), node_version: 0 };
         image.broker_configs.insert("3".to_owned(), cordoned);
-        let known = KnownBrokers { image: &image, away: ids(&[3, 4]) };
+        let known = KnownBrokers { image: &image, away: away(&[3, 4]) };
         assert!(known.place(0, 4, 3).unwrap().iter().all(|replicas| replicas[2].0 == 4));
     }
 
@@ -148,7 +170,7 @@ mod tests {
     fn topics_that_grow_equally_use_different_brokers() {
         fastrand::seed(4);
         let image = live(&[1, 2, 3]);
-        let known = KnownBrokers { image: &image, away: Vec::new() };
+        let known = KnownBrokers { image: &image, away: away(&[]) };
         let leaders = (0..100).map(|_| known.place(1, 1, 1).unwrap()[0][0]);
         assert_eq!(leaders.collect::<BTreeSet<_>>().len(), 3);
     }
@@ -156,13 +178,13 @@ mod tests {
     #[test]
     fn a_live_broker_must_be_among_the_replicas() {
         let image = live(&[1]);
-        let known = KnownBrokers { image: &image, away: ids(&[2, 3]) };
+        let known = KnownBrokers { image: &image, away: away(&[2, 3]) };
         assert_eq!(known.check(0, &ids(&[3, 1])), Ok(()));
         let refusal = |replicas| known.check(0, &ids(replicas)).unwrap_err().message;
         assert!(refusal(&[2, 3]).contains("are fenced"));
         assert!(refusal(&[1, 4]).contains("broker 4, but no such broker"));
         let none = live(&[]);
-        let known = KnownBrokers { image: &none, away: ids(&[2, 3]) };
+        let known = KnownBrokers { image: &none, away: away(&[2, 3]) };
         assert!(known.place(0, 1, 1).unwrap_err().message.contains("All brokers are"));
     }
 }

@@ -7,10 +7,10 @@
 //!   listed more than once; that topic is not deleted.
 //! - A name that the client may not describe is TOPIC_AUTHORIZATION_FAILED whether or not it
 //!   exists, and is not revealed for an ID.
-//! - TOPIC_DELETION_DISABLED if `delete.topic.enable` is false.
+//! - TOPIC_DELETION_DISABLED if `delete.topic.enable` is false, whether or not the topic exists.
 //!
-//! Version notes: 4 flexible; 5 error messages, quota violations are errors (KIP-599); 6 topics by
-//! ID (KIP-516).
+//! Version notes: 3 that error in place of INVALID_REQUEST; 4 flexible; 5 error messages, quota
+//! violations are errors (KIP-599); 6 topics by ID (KIP-516).
 //!
 //! Missing: the request's timeout is ignored, as in CreateTopics.
 
@@ -29,6 +29,9 @@ use super::shared::authorization::{Operation, Resource};
 use super::shared::context::Context;
 use super::shared::topics::{UNKNOWN_TOPIC, UNKNOWN_TOPIC_ID};
 use crate::controller::admin::AdminError;
+
+/// The first version whose clients know TOPIC_DELETION_DISABLED.
+const DISABLED_FROM: i16 = 3;
 
 /// The first version that identifies topics by ID.
 const TOPIC_IDS_FROM: i16 = 6;
@@ -99,9 +102,12 @@ async fn delete(
     asked: &DeleteTopicState,
     purge: bool,
 ) -> Result<Arc<TopicImage>, AdminError> {
+    check_enabled(context).map_err(|error| match context.version() {
+        DISABLED_FROM.. => error,
+        _ => invalid(&error.message),
+    })?;
     let topic = find(context, asked)?;
     authorize(context, Operation::Delete, &topic.name)?;
-    check_enabled(context)?;
     context.charge_mutation(topic.partitions.len(), STRICT_FROM)?;
     context.parts.admin.remove_topic(&topic, purge).await?;
     let details = || match purge {

@@ -58,7 +58,13 @@ pub(crate) fn handle(
         });
         describe(dir, current.chain(futures))
     });
-    DescribeLogDirsResponse { results: results.collect(), ..DescribeLogDirsResponse::default() }
+    let missing = manager.missing_dirs().iter().map(|(path, _)| DescribeLogDirsResult {
+        log_dir: path.to_string_lossy().into_owned().into(),
+        error_code: ErrorCode::KafkaStorageError.code(),
+        ..DescribeLogDirsResult::default()
+    });
+    let results = results.chain(missing).collect();
+    DescribeLogDirsResponse { results, ..DescribeLogDirsResponse::default() }
 }
 
 fn asked_partitions(topics: &[DescribableLogDirTopic]) -> BTreeSet<(&str, i32)> {

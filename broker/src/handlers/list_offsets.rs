@@ -73,7 +73,8 @@ fn remote_lookups(
     context: &Context,
     request: &ListOffsetsRequest,
 ) -> Vec<BoxFuture<'static, Option<(TopicPartition, ErrorCode)>>> {
-    let timeout = Duration::from_millis(context.parts.config.bucket.list_offsets_timeout_ms);
+    let timeout_ms = context.parts.dynamic.at(&context.image).config.bucket.list_offsets_timeout_ms;
+    let timeout = Duration::from_millis(timeout_ms);
     let is_debugging = request.replica_id == DEBUGGING_REPLICA_ID;
     let (deadline, mut lookups) = (Instant::now() + timeout, Vec::new());
     for topic in &request.topics {

@@ -158,10 +158,13 @@ impl Turn<'_> {
             _ if !is_supported => Err(Close::UnsupportedVersion { key: key.code(), version }),
             ApiKey::SaslHandshake => self.handshake(Decode::decode(&mut body, version)?),
             ApiKey::SaslAuthenticate => self.authenticate(Decode::decode(&mut body, version)?),
-            _ if self.session.is_ready() => Err(Close::Refused(format!(
-                "the session of {} ended without a re-authentication",
-                shown(&context.connection.identity().principal.name)
-            ))),
+            _ if self.session.is_ready() => {
+                context.parts.metrics.expired_logins.add(1);
+                Err(Close::Refused(format!(
+                    "the session of {} ended without a re-authentication",
+                    shown(&context.connection.identity().principal.name)
+                )))
+            }
             ApiKey::ApiVersions => {
                 let error_code = ErrorCode::IllegalSaslState.code();
                 Ok(Outcome::Failed {

@@ -41,7 +41,7 @@ struct EntityQuotas([Option<f64>; QuotaKey::ALL.len()]);
 impl EntityQuotas {
     fn of(overrides: &Overrides) -> Self {
         let limit = |key: QuotaKey| {
-            let value = overrides.get(key.name())?.parse().ok();
+            let value = overrides.get(key.name())?.trim().parse().ok();
             value.filter(|value: &f64| value.is_finite() && *value > 0.0)
         };
         Self(QuotaKey::ALL.map(limit))

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_common::cluster_tree::{BrokerDirectories, Endpoint, LogPosition};
+use ottla_common::cluster_tree::{BrokerDirectories, Endpoint, LogPosition, RegisteredLogDirs};
 use ottla_common::coordination::client::{Client, CoordinationClientError};
 use ottla_common::coordination::protocol::{CoordinationError, CreateMode};
 use ottla_common::shutdown::Shutdown;
@@ -77,9 +77,10 @@ pub(crate) struct DirectoryRecord {
     pub client: Client,
     pub broker_id: BrokerId,
     pub logs: Arc<LogManager>,
-    /// Recorded with `rack`, since the record outlasts the registration.
+    /// Recorded with `rack` and `log_dirs`, since the record outlasts the registration.
     pub endpoints: Vec<Endpoint>,
     pub rack: Option<String>,
+    pub log_dirs: RegisteredLogDirs,
 }
 
 impl DirectoryRecord {
@@ -151,6 +152,7 @@ impl DirectoryRecord {
         let address = |end: &Endpoint| (end.listener.clone(), (end.host.clone(), end.port));
         record.addresses = self.endpoints.iter().map(address).collect();
         record.rack.clone_from(&self.rack);
+        record.log_dirs.clone_from(&self.log_dirs);
         put(&self.client, &path, record.encode()).await.map(drop)
     }
 

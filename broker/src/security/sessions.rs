@@ -126,6 +126,7 @@ impl Logins {
     }
 
     pub(crate) fn report_login(&self, attempt: LoginAttempt<'_>, principal: &dyn ToString) {
+        self.metrics.logins.add(1);
         if let Some(log) = &self.audit {
             log.record(AuditKind::Login, || LoginEvent {
                 principal: Some(principal.to_string()),

@@ -71,6 +71,8 @@ struct DeletedFolder {
 pub struct LogManager {
     config: LogManagerConfig,
     dirs: Vec<Arc<LogDir>>,
+    /// The directories that could not be opened, and why.
+    missing_dirs: Vec<(PathBuf, String)>,
     logs: RwLock<Logs>,
     /// Held while a log is created, deleted, set aside or replaced.
     changing: Mutex<()>,
@@ -98,16 +100,14 @@ impl LogManager {
     /// If no directory can be used, or one belongs to another broker, cluster or process.
     pub fn open(config: LogManagerConfig, now_ms: i64) -> Result<Arc<Self>, StorageError> {
         ownership::refuse_foreign(&config.file_system, &config.dirs)?;
-        let background = Problems::default();
-        let mut opened = Vec::new();
+        let (mut opened, mut missing_dirs) = (Vec::new(), Vec::new());
         for path in &config.dirs {
             match loading::open_dir(&config, path) {
                 Ok(dir) => opened.push(dir),
                 // The broker starts without it, as it would continue if the disk failed later.
                 Err(error @ StorageError::Io { .. }) if config.dirs.len() > 1 => {
                     error!(directory = %path.display(), %error, "cannot use a log directory");
-                    let key = format!("directory/{}", path.display());
-                    background.set(&key, format!("a log directory is offline: {error}"));
+                    missing_dirs.push((path.clone(), error.to_string()));
                 }
                 Err(error) => return Err(error),
             }
@@ -131,11 +131,12 @@ impl LogManager {
         let manager = Arc::new(Self {
             config,
             dirs,
+            missing_dirs,
             logs: RwLock::new(logs),
             changing: Mutex::new(()),
             flusher,
             cleaner: Mutex::new(None),
-            background,
+            background: Problems::default(),
             producer_id_expiration_ms,
             listener: RwLock::new(None),
             #[cfg(test)]
@@ -218,6 +219,11 @@ impl LogManager {
 
     pub fn has_online_dir(&self) -> bool {
         self.dirs.iter().any(|dir| dir.check_online().is_ok())
+    }
+
+    /// The configured directories that are not among [`LogManager::dirs`], each with the reason.
+    pub fn missing_dirs(&self) -> &[(PathBuf, String)] {
+        &self.missing_dirs
     }
 
     /// Whether a directory could not be opened, so that we do not know which logs are in it.

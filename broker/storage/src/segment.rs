@@ -85,6 +85,8 @@ pub struct Segment {
     indexes_synced: AtomicBool,
     /// Kept while the segment is closed. Locked after `state`.
     fingerprint: Mutex<Option<u32>>,
+    /// One more than the version in which a read has met damage; 0 if none has.
+    damaged_version: AtomicU64,
     key_index: KeyIndexState,
     /// The newest lap of the journal with batches of this segment; 0 if there is none.
     last_lap: AtomicU64,
@@ -121,6 +123,7 @@ impl Segment {
             known: Mutex::default(),
             indexes_synced: AtomicBool::new(false),
             fingerprint: Mutex::default(),
+            damaged_version: AtomicU64::new(0),
             key_index: KeyIndexState::default(),
             last_lap: AtomicU64::new(0),
         })
@@ -177,10 +180,22 @@ impl Segment {
         self.state.write().load()
     }
 
-    /// A checksum of the files; `None` if the segment is active, or they cannot be read.
+    /// Remembers that a read, which began in this [`Segment::version`], has met damage. If a
+    /// truncation came between, the read has seen that instead.
+    pub(crate) fn note_damage(&self, version: u64) {
+        self.damaged_version.fetch_max(version + 1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_damaged(&self) -> bool {
+        let damaged = self.damaged_version.load(Ordering::Relaxed);
+        damaged > 0 && damaged == self.version() + 1
+    }
+
+    /// A checksum of the files. `None`, so that the next start checks the segment, if it is active
+    /// or damaged, or they cannot be read.
     pub(crate) fn fingerprint(&self) -> Option<u32> {
         let state = self.state.read();
-        if state.is_loaded() {
+        if state.is_loaded() || self.is_damaged() {
             return None;
         }
         let mut known = self.fingerprint.lock();

@@ -37,6 +37,8 @@ pub struct HistoryReport {
     pub events: Vec<ClusterEvent>,
     pub group: Option<GroupReport>,
     pub dirs: Vec<DirReport>,
+    /// Some of the broker's replicas that it cannot open or read, as topic and partition.
+    pub unusable: Vec<(String, i32)>,
     /// The number of syncs of all log directories, and the sum of their durations.
     pub syncs: Vec<Point>,
     pub sync_ms: Vec<Point>,

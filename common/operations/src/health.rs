@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use ottla_common::kafka_client::ClientError;
 use ottla_common::types::{BrokerId, TopicPartition};
-use ottla_diagnostics::report::{DirReport, HistoryQuery};
+use ottla_diagnostics::report::{DirReport, HistoryQuery, HistoryReport};
 use ottla_diagnostics::wire;
 use ottla_protocol::messages::metadata::{MetadataRequest, MetadataResponse};
 use ottla_protocol::metadata_age;
@@ -32,6 +32,8 @@ pub enum HealthProblem {
     CutOff(BrokerId),
     DiskHung { broker: BrokerId, path: String },
     DiskFull { broker: BrokerId, path: String },
+    DiskOffline { broker: BrokerId, path: String },
+    Unusable { broker: BrokerId, partition: TopicPartition },
     NoController,
     Offline(TopicPartition),
     UnderReplicated { partition: TopicPartition, missing: Vec<BrokerId> },
@@ -48,6 +50,8 @@ impl HealthProblem {
             Self::CutOff(_) => "broker_without_coordinator",
             Self::DiskHung { .. } => "disk_hung",
             Self::DiskFull { .. } => "disk_full",
+            Self::DiskOffline { .. } => "disk_offline",
+            Self::Unusable { .. } => "replica_unusable",
             Self::NoController => "no_controller",
             Self::Offline(_) => "offline",
             Self::UnderReplicated { .. } => "under_replicated",
@@ -73,6 +77,12 @@ impl fmt::Display for HealthProblem {
             Self::DiskFull { broker, path } => {
                 write!(f, "the disk of {path} on broker {broker} is full")
             }
+            Self::DiskOffline { broker, path } => {
+                write!(f, "the log directory {path} on broker {broker} is offline")
+            }
+            Self::Unusable { broker, partition } => {
+                write!(f, "broker {broker} cannot read {partition}; its /health says why")
+            }
             Self::NoController => f.write_str("there is no controller"),
             Self::Offline(partition) => write!(f, "{partition} has no leader"),
             Self::UnderReplicated { partition, missing } => {
@@ -97,6 +107,8 @@ struct View {
     is_cut_off: bool,
     /// Empty if the broker does not say, or not to this client.
     dirs: Vec<DirReport>,
+    /// Likewise.
+    unusable: Vec<(String, i32)>,
 }
 
 impl HealthReport {
@@ -143,8 +155,12 @@ impl HealthReport {
         let (mut of_brokers, mut partitions) = (Vec::new(), 0);
         for (broker, view) in views {
             match view {
-                Ok(View { metadata, is_cut_off, dirs }) => {
+                Ok(View { metadata, is_cut_off, dirs, unusable }) => {
                     of_brokers.extend(dirs.iter().filter_map(|dir| disk_problem(*broker, dir)));
+                    of_brokers.extend(unusable.iter().map(|(topic, number)| {
+                        let partition = TopicPartition::new(topic.as_str(), *number);
+                        HealthProblem::Unusable { broker: *broker, partition }
+                    }));
                     of_brokers.extend(is_cut_off.then_some(HealthProblem::CutOff(*broker)));
                     partitions = partitions.max(findings.add(metadata));
                 }
@@ -172,13 +188,14 @@ async fn view_of(admin: &Admin, broker: BrokerId) -> Result<View, ClientError> {
     let all = MetadataRequest { topics: None, ..MetadataRequest::default() };
     let metadata = connection.send(&all).await?;
     let cluster = connection.send(&wire::request(&HistoryQuery::default())).await?;
-    let dirs = wire::report(&cluster).map(|report| report.dirs).unwrap_or_default();
-    Ok(View { metadata, is_cut_off: metadata_age::get(&cluster).is_some(), dirs })
+    let HistoryReport { dirs, unusable, .. } = wire::report(&cluster).unwrap_or_default();
+    Ok(View { metadata, is_cut_off: metadata_age::get(&cluster).is_some(), dirs, unusable })
 }
 
 fn disk_problem(broker: BrokerId, dir: &DirReport) -> Option<HealthProblem> {
     let path = dir.path.clone();
     match dir.stalled_ms {
+        _ if dir.offline_reason.is_some() => Some(HealthProblem::DiskOffline { broker, path }),
         Some(_) => Some(HealthProblem::DiskHung { broker, path }),
         None => dir.is_full.then_some(HealthProblem::DiskFull { broker, path }),
     }
@@ -255,7 +272,7 @@ mod tests {
             topics: topics.iter().map(topic).collect(),
             ..Default::default()
         };
-        Ok(View { metadata, is_cut_off: false, dirs: Vec::new() })
+        Ok(View { metadata, is_cut_off: false, dirs: Vec::new(), unusable: Vec::new() })
     }
 
     fn problems(views: Vec<Result<View, String>>, moving: &[OngoingReassignment]) -> Vec<String> {

@@ -59,14 +59,17 @@ pub struct BrokerRegistration {
     pub has_bucket: bool,
 }
 
-/// What other brokers need to tell whether all log directories of a broker are cordoned. Empty for
-/// brokers of release 0.1.
+/// What other brokers need to tell whether a broker takes new replicas. Empty for brokers of
+/// release 0.1.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RegisteredLogDirs {
     /// Absolute.
     pub paths: Vec<String>,
     /// `cordoned.log.dirs` of its file, with absolute paths.
     pub cordoned: Vec<String>,
+    /// One could not be opened. Since any log may be in it, the broker creates none.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_incomplete: bool,
 }
 
 impl RegisteredLogDirs {
@@ -237,6 +240,9 @@ pub struct BrokerDirectories {
     pub addresses: BTreeMap<String, (String, u16)>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rack: Option<String>,
+    /// As in its last registration, so that a cordon holds while it is down.
+    #[serde(default, skip_serializing_if = "RegisteredLogDirs::is_empty")]
+    pub log_dirs: RegisteredLogDirs,
 }
 
 impl BrokerDirectories {

@@ -182,6 +182,18 @@ impl TlsOptions {
         }
     }
 
+    /// A warning about `tls.*` keys that neither a TLS port nor `peer.tls` uses.
+    pub(crate) fn unused(settings: &Settings) -> Option<String> {
+        let has_peer_tls = settings.boolean("peer.tls", false).unwrap_or(true);
+        let is_unused = |key: &&str| key.starts_with("tls.");
+        let keys: Vec<&str> = settings.iter().map(|(key, _)| key).filter(is_unused).collect();
+        if keys.is_empty() || has_peer_tls || settings.get("tls.listen").is_some() {
+            return None;
+        }
+        let (names, verb) = (keys.join(", "), if keys.len() == 1 { "has" } else { "have" });
+        Some(format!("{names} {verb} no effect without tls.listen: clients connect in plaintext"))
+    }
+
     /// Parses settings; `None` if no TLS port is configured.
     pub fn from_settings(settings: &Settings) -> Result<Option<Self>, ConfigError> {
         let Some(listen) = settings.get("tls.listen") else { return Ok(None) };

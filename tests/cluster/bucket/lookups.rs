@@ -84,6 +84,26 @@ async fn a_search_of_local_records_is_answered_while_downloads_hang() {
     rig.brokers.stop().await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_timeout_of_lookups_changes_at_run_time() {
+    let hanging = "remote.log.manager.fetch.max.bytes.per.second=1 \
+                   remote.list.offsets.request.timeout.ms=3600000 bucket.backup.enable=false";
+    let mut rig = Rig::start(1, hanging).await;
+    rig.create(TOPIC, TIERED).await.unwrap();
+    rig.produce(20).await;
+    rig.until_evicted().await;
+    let short = vec![ConfigChange::set("remote.list.offsets.request.timeout.ms", "1")];
+    let changes = [(ConfigResource::all_brokers(), short)];
+    rig.admin.incremental_alter_configs(&changes, false).await.unwrap().remove(0).1.unwrap();
+
+    let partitions = vec![ListOffsetsPartition { timestamp: time_of(7), ..Default::default() }];
+    let topic = ListOffsetsTopic { name: TOPIC.into(), partitions, ..Default::default() };
+    let request = ListOffsetsRequest { replica_id: -1, topics: vec![topic], ..Default::default() };
+    let response = rig.brokers.client(1).await.unwrap().call(9, &request).await.unwrap();
+    assert_eq!(response.topics[0].partitions[0].error_code, ErrorCode::RequestTimedOut.code());
+    rig.brokers.stop().await;
+}
+
 /// KAFKA-15481.
 #[tokio::test(flavor = "multi_thread")]
 async fn readers_that_push_each_other_out_of_the_cache_get_all_records() {

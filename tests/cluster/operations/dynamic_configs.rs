@@ -224,3 +224,50 @@ async fn connection_limits_can_be_changed_at_runtime() {
     drop((first, second));
     brokers.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_default_must_fit_the_configs_of_every_broker() {
+    let brokers = Brokers::start(2, &[]).await.unwrap();
+    let admin = Admin::new(connect(&brokers).await);
+    let threads = vec![ConfigChange::set("log.cleaner.threads", "2")];
+    assert_eq!(alter(&admin, ConfigResource::broker(BrokerId(2)), threads).await, ErrorCode::None);
+    let resource = AlterConfigsResource {
+        // All brokers.
+        resource_type: 4,
+        configs: vec![AlterableConfig {
+            name: "log.cleaner.dedupe.buffer.size".into(),
+            value: Some("2000000".into()),
+            ..AlterableConfig::default()
+        }],
+        ..AlterConfigsResource::default()
+    };
+    let request =
+        IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
+    let response = brokers.client(1).await.unwrap().call(1, &request).await.unwrap();
+    let message = response.responses[0].error_message.as_deref().unwrap_or_default();
+    assert!(message.starts_with("On broker 2: log.cleaner.dedupe.buffer.size"), "{message}");
+    brokers.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn clients_of_another_listener_cannot_keep_brokers_out() {
+    let listeners = "PLAINTEXT://127.0.0.1:0,OUTSIDE://127.0.0.1:0";
+    let protocols = "PLAINTEXT:PLAINTEXT,OUTSIDE:PLAINTEXT";
+    let properties = [
+        ("listeners", listeners),
+        ("listener.security.protocol.map", protocols),
+        ("max.connections", "10"),
+    ];
+    let brokers = Brokers::start(1, &properties).await.unwrap();
+    let mut crowd = Vec::new();
+    loop {
+        let mut client = RawClient::connect(brokers.broker(1).addresses["OUTSIDE"]).await.unwrap();
+        if client.call(0, &ApiVersionsRequest::default()).await.is_err() {
+            break;
+        }
+        crowd.push(client);
+    }
+    let mut peer = RawClient::connect(brokers.broker(1).addresses["PLAINTEXT"]).await.unwrap();
+    assert!(peer.call(0, &ApiVersionsRequest::default()).await.is_ok(), "{}", crowd.len());
+    brokers.stop().await;
+}

@@ -17,11 +17,11 @@ use ottla_tests::brokers::Brokers;
 use ottla_tests::process::{DevProcess, ottla_binary, printed};
 
 /// The timeout for everything that a test waits for.
-const TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 
-const TOPIC: &str = "orders";
+pub(super) const TOPIC: &str = "orders";
 
-async fn connect(bootstrap: &str) -> Cluster {
+pub(super) async fn connect(bootstrap: &str) -> Cluster {
     let servers: Vec<&str> = bootstrap.split(',').collect();
     Cluster::connect(&servers, ClusterOptions::default()).await.unwrap()
 }
@@ -65,7 +65,7 @@ async fn move_to(admin: &Admin, broker: i32, dir: &Path) -> ErrorCode {
 }
 
 /// The values of all records of the partition.
-async fn values(cluster: &Cluster, count: usize) -> Vec<usize> {
+pub(super) async fn values(cluster: &Cluster, count: usize) -> Vec<usize> {
     let mut consumer = Consumer::new(cluster.clone(), ConsumerOptions::default());
     consumer.assign(TopicPartition::new(TOPIC, 0), Position::Earliest);
     let mut values: Vec<usize> = Vec::new();
@@ -83,7 +83,7 @@ async fn values(cluster: &Cluster, count: usize) -> Vec<usize> {
 }
 
 /// Sends a record of `size` bytes whose value is `number`.
-async fn send(producer: &Producer, number: usize, size: usize) -> Delivery {
+pub(super) async fn send(producer: &Producer, number: usize, size: usize) -> Delivery {
     let text = format!("{number:>size$}");
     let record = ProducerRecord {
         topic: TOPIC,

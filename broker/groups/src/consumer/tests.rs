@@ -522,3 +522,10 @@ fn a_member_record_has_the_same_bytes_as_in_kafka() {
     assert_eq!(record.value.as_deref(), Some(written));
     assert_eq!(ConsumerGroupRecord::decode(&record).unwrap().as_ref(), builder.records.first());
 }
+
+#[test]
+fn a_group_config_may_have_spaces_around_it() {
+    let mut settings = ConsumerGroupSettings::default();
+    settings.apply(&[("consumer.heartbeat.interval.ms".to_owned(), "8000 ".to_owned())].into());
+    assert_eq!(settings.heartbeat_interval_ms, 8000);
+}

@@ -13,7 +13,7 @@ use super::cordon::{CORDON_KEY, Cordon};
 use super::keys::{self, Value};
 use super::listeners::{self, OwnListenerLimits};
 use super::typed_values::TypedValues;
-use super::{BrokerLayers, Overrides, relations};
+use super::{BrokerLayers, Overrides};
 
 mod access;
 mod authorization;
@@ -26,6 +26,7 @@ mod membership;
 mod nearest;
 mod no_effect;
 mod older_keys;
+mod overrides;
 mod registry;
 mod sasl;
 mod share;
@@ -52,6 +53,7 @@ pub use variables::{Environment, Variables, environment};
 use check::Endpoints;
 pub(super) use check::parse_ip_overrides;
 use no_effect::NoEffect;
+pub(crate) use overrides::UsableOverrides;
 
 /// The only supported `replica.selector.class` besides the default, which selects the leader.
 /// Consumers read from a follower in their own rack.
@@ -263,7 +265,7 @@ impl BrokerConfig {
         errors.extend(problems.filter(|error| !wrong.iter().any(|p| error.place() == Some(p))));
         errors.extend(check::check_relations(&settings, &layers, &errors));
         ConfigError::all(errors)?;
-        no_effect.add_all(&settings, &config.registry.with(&config.listeners));
+        no_effect.add_all(&settings, &config);
         warnings.extend(no_effect.into_warnings());
         warnings.extend(config.authorization.warnings());
         Ok(Self { warnings, ..config })
@@ -285,34 +287,6 @@ impl BrokerConfig {
     /// all brokers (`all`).
     pub fn layers<'a>(&'a self, own: &'a Overrides, all: &'a Overrides) -> BrokerLayers<'a> {
         BrokerLayers { own, all, file: &self.properties }
-    }
-
-    /// The effective configs with these dynamic ones. If they contradict each other or the static
-    /// configs, only the throttles and the verification of transactions change, which depend on no
-    /// other config.
-    pub fn with_overrides(&self, own: &Overrides, all: &Overrides) -> Self {
-        let keep = |layer: &Overrides| -> Overrides {
-            let dynamic = |name: &String| {
-                let key = keys::broker_key(name).or_else(|| keys::listener_key(name));
-                key.is_some_and(|key| key.update != keys::Update::ReadOnly)
-            };
-            layer
-                .iter()
-                .filter(|(name, _)| dynamic(name))
-                .map(|(k, v)| (k.clone(), v.clone()))
-                .collect()
-        };
-        let (own, all) = (keep(own), keep(all));
-        let layers = self.layers(&own, &all);
-        let (config, problems) = Self::read(&layers);
-        if !problems.is_empty() || !relations::violations(&layers).is_empty() {
-            let mut kept = Self { throttles: config.throttles, ..self.clone() };
-            kept.transactions.partition_verification = config.transactions.partition_verification;
-            return kept;
-        }
-        // A running broker cannot change these.
-        let (listeners, warnings) = (self.listeners.clone(), self.warnings.clone());
-        Self { listeners, warnings, ..config }
     }
 
     /// The endpoints that clients and other brokers connect to. `bound_ports` has the actual port
@@ -346,6 +320,18 @@ impl BrokerConfig {
         before.iter().zip(after.iter()).any(|((_, old), (_, new))| {
             let mut changed = new.iter().filter(|(name, value)| old.get(*name) != Some(value));
             changed.any(|(name, _)| sasl::applies(name, &listeners))
+        })
+    }
+
+    /// A key with a listener's prefix that `after` sets in vain, and the reason.
+    pub(super) fn misplaced_key<'a>(
+        before: &BrokerLayers<'_>,
+        after: &BrokerLayers<'a>,
+    ) -> Option<(&'a str, String)> {
+        let (config, _) = Self::read(before);
+        [(before.own, after.own), (before.all, after.all)].into_iter().find_map(|(old, new)| {
+            let mut changed = new.iter().filter(|(name, value)| old.get(*name) != Some(value));
+            changed.find_map(|(name, _)| Some((&**name, no_effect::misplaced(name, &config)?)))
         })
     }
 

@@ -17,7 +17,7 @@ mod reconfiguration;
 mod tiering;
 
 pub use super::refusal::Refusal;
-pub use reconfiguration::check_reconfiguration;
+pub use reconfiguration::{check_reconfiguration, check_relations};
 pub use tiering::{check_tiering_change, is_tiered};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -9,6 +9,7 @@ use super::keys::{self, Value};
 use super::refusal::Refusal;
 use super::{BrokerLayers, Overrides};
 
+const KINDS: [&str; 3] = ["consumer", "share", "streams"];
 const TAGS: &str = "streams.rack.aware.assignment.tags";
 
 /// The least and the greatest value that the broker allows.
@@ -27,7 +28,8 @@ fn own_number(group: &Overrides, name: &str) -> Option<i64> {
     integer(keys::group_key(name)?.parse(group.get(name)?).ok()?)
 }
 
-/// A group's configs with each number moved to the nearest one within the bounds.
+/// A group's configs with each number moved to the nearest one within the bounds. If that leaves no
+/// time for a heartbeat within a session, the broker's values take the place of both.
 pub(crate) fn capped(group: Arc<Overrides>, layers: &BrokerLayers<'_>) -> Arc<Overrides> {
     let mut capped = Arc::clone(&group);
     for name in group.keys() {
@@ -38,14 +40,26 @@ pub(crate) fn capped(group: Arc<Overrides>, layers: &BrokerLayers<'_>) -> Arc<Ov
             Arc::make_mut(&mut capped).insert(name.clone(), nearest.to_string());
         }
     }
+    if group.is_empty() {
+        return capped;
+    }
+    for kind in KINDS {
+        if check_heartbeats(&capped, kind, layers).is_err() {
+            let names = timing_keys(kind);
+            Arc::make_mut(&mut capped).retain(|name, _| !names.contains(name));
+        }
+    }
     capped
+}
+
+fn timing_keys(kind: &str) -> [String; 2] {
+    ["session.timeout.ms", "heartbeat.interval.ms"].map(|name| format!("{kind}.{name}"))
 }
 
 pub(super) fn check_group(group: &Overrides, layers: &BrokerLayers<'_>) -> Result<(), Refusal> {
     let values = group.iter().try_for_each(|(name, text)| check_value(name, text, layers));
-    let kinds = ["consumer", "share", "streams"];
     values
-        .and_then(|()| kinds.iter().try_for_each(|kind| check_heartbeats(group, kind, layers)))
+        .and_then(|()| KINDS.iter().try_for_each(|kind| check_heartbeats(group, kind, layers)))
         .map_err(Refusal::InvalidConfig)
 }
 
@@ -86,8 +100,7 @@ fn check_heartbeats(
     kind: &str,
     layers: &BrokerLayers<'_>,
 ) -> Result<(), String> {
-    let names =
-        ["session.timeout.ms", "heartbeat.interval.ms"].map(|name| format!("{kind}.{name}"));
+    let names = timing_keys(kind);
     let [session, heartbeat] = &names;
     let value = |name: &str| {
         let of_broker = || integer(layers.value(keys::broker_key(&format!("group.{name}"))?)?);
@@ -105,6 +118,23 @@ mod tests {
 
     fn settings(pairs: &[(&str, &str)]) -> Overrides {
         pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
+    }
+
+    #[test]
+    fn a_cap_leaves_time_for_a_heartbeat() {
+        let file = settings(&[
+            ("group.consumer.min.session.timeout.ms", "6000"),
+            ("group.consumer.session.timeout.ms", "8000"),
+            ("group.consumer.max.session.timeout.ms", "10000"),
+        ]);
+        let none = Overrides::new();
+        let group = settings(&[
+            ("consumer.session.timeout.ms", "60000"),
+            ("consumer.heartbeat.interval.ms", "15000"),
+            ("share.heartbeat.interval.ms", "6000"),
+        ]);
+        let capped = capped(group.into(), &BrokerLayers { own: &none, all: &none, file: &file });
+        assert_eq!(*capped, settings(&[("share.heartbeat.interval.ms", "6000")]));
     }
 
     /// Each bound with a value that is narrower than its default, and a value of the group's config

@@ -35,6 +35,9 @@ const GROWTH_WINDOW_MS: u64 = 10 * 60 * 1000;
 /// How many growing topics a directory names.
 const GROWING_MAX: usize = 3;
 
+/// A failing disk makes thousands of replicas unusable.
+const UNUSABLE_MAX: usize = 10;
+
 struct Asker<'a> {
     context: &'a Context,
     query: &'a HistoryQuery,
@@ -98,6 +101,12 @@ fn report(context: &Context, query: &HistoryQuery) -> HistoryReport {
     if asker.is_privileged {
         let replicas = &context.parts.replicas;
         report.dirs = replicas.logs().dirs().iter().map(|dir| asker.dir(dir)).collect();
+        report.dirs.extend(replicas.logs().missing_dirs().iter().map(|(path, why)| DirReport {
+            path: path.display().to_string(),
+            offline_reason: Some(why.clone()),
+            ..DirReport::default()
+        }));
+        report.unusable = asker.unusable();
         report.warnings = replicas.logs().problems();
         report.warnings.extend(context.parts.problems.sentences());
         sample_syncs(&metrics.history, replicas);
@@ -121,6 +130,16 @@ async fn coordinators(context: &Context) -> Option<Vec<CoordinatorReport>> {
 }
 
 impl Asker<'_> {
+    fn unusable(&self) -> Vec<(String, i32)> {
+        let Context { image, parts, .. } = self.context;
+        let unusable = parts.replicas.logs().unusable().into_iter().filter(|name| {
+            let placed = image.topic(&name.topic).and_then(|topic| topic.partition(name.partition));
+            placed.is_some_and(|placed| placed.replicas.contains(&parts.broker_id))
+                && self.may_describe(Resource::Topic(&name.topic))
+        });
+        unusable.take(UNUSABLE_MAX).map(|name| (name.topic.to_string(), name.partition)).collect()
+    }
+
     fn may_describe(&self, resource: Resource<'_>) -> bool {
         self.context.is_authorized_unaudited(Operation::Describe, resource)
     }

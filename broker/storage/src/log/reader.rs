@@ -100,9 +100,14 @@ pub(crate) fn read(
             break;
         }
         read.segment_base_offset = segment.base_offset();
-        let invalid = |error: ScanError| error.into_storage_error(segment.file());
         // Before the search, so that no position is cached across a truncation.
         let version = segment.version();
+        let invalid = |error: ScanError| {
+            if matches!(error, ScanError::Invalid { .. }) {
+                segment.note_damage(version);
+            }
+            error.into_storage_error(segment.file())
+        };
         let Some(first) = segment.find_batch(offset).map_err(invalid)? else { continue };
         let size = first.header.size_bytes();
         if first.header.last_offset() >= upper_bound

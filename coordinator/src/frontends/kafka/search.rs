@@ -67,8 +67,11 @@ impl<'a> Search<'a> {
         while matches!(self.progress, Progress::Open | Progress::Postponed) {
             let (progress, reason) = match self.routes(arrival, api) {
                 Err(NoRoute::Undecided) => break,
-                Err(NoRoute::NoBroker) if self.is_cut_off() => (Progress::Barred, CUT_OFF.into()),
+                Err(_) if self.is_cut_off() => (Progress::Barred, CUT_OFF.into()),
                 Err(reason @ NoRoute::NoBroker) => (Progress::Postponed, reason.to_string()),
+                Err(reason) if !self.service.ensemble().is_led() => {
+                    (Progress::Postponed, reason.to_string())
+                }
                 Err(reason) => (Progress::Failed, reason.to_string()),
                 Ok(routes) => match self.hand_over(arrival, routes).await {
                     Ok(upstream) => {

@@ -159,8 +159,7 @@ impl Entity {
                 admin.list_topics().await?.iter().map(|topic| topic.name.to_string()).collect()
             }
             ConfigResourceType::Broker | ConfigResourceType::BrokerLogger => {
-                let metadata = admin.cluster().refresh_all().await?;
-                metadata.brokers.keys().map(ToString::to_string).collect()
+                admin.cluster().all_brokers().await?.iter().map(ToString::to_string).collect()
             }
             kind => {
                 let configured = admin.list_config_resources(&[kind]).await?.into_iter();

@@ -1,10 +1,10 @@
-//! Startup warnings about settings without effect. Keys with the same reason share a warning, so
-//! that the file of a production broker causes only a few log lines.
+//! Finds settings without effect, for the warnings at startup. Keys with the same reason share a
+//! warning, so that the file of a production broker causes only a few log lines.
 
 use ottla_common::cluster_tree::Endpoint;
 use ottla_common::config::{Setting, Settings, line_of};
 
-use super::{RACK_AWARE_SELECTOR, sasl, tls};
+use super::{BrokerConfig, RACK_AWARE_SELECTOR, sasl, tls};
 use crate::config::keys::retired::{self, Retired};
 use crate::config::keys::{self, ConfigKey, Effect};
 
@@ -42,10 +42,10 @@ impl NoEffect {
         }
     }
 
-    /// Adds all settings that have no effect on a broker with these listeners.
-    pub(crate) fn add_all(&mut self, settings: &Settings, listeners: &[Endpoint]) {
+    /// Adds all settings that have no effect on this broker.
+    pub(crate) fn add_all(&mut self, settings: &Settings, config: &BrokerConfig) {
         for (name, setting) in settings.iter() {
-            if let Some(reason) = reason(name, setting, listeners) {
+            if let Some(reason) = reason(name, setting, config) {
                 self.add(name, &setting.place, reason);
             }
         }
@@ -80,7 +80,8 @@ fn list(keys: &[Named]) -> String {
 }
 
 /// Returns why a setting has no effect; `None` if it has one.
-fn reason(name: &str, setting: &Setting, listeners: &[Endpoint]) -> Option<String> {
+fn reason(name: &str, setting: &Setting, config: &BrokerConfig) -> Option<String> {
+    let listeners = &config.registry.with(&config.listeners);
     if let Some(key) = keys::broker_key(name).or_else(|| keys::listener_key(name))
         && sasl::SASL_LISTENER_KEYS.contains(&key.name)
     {
@@ -97,20 +98,44 @@ fn reason(name: &str, setting: &Setting, listeners: &[Endpoint]) -> Option<Strin
             _ => None,
         };
     };
-    // `name` is `listener.name.<listener>.…`.
-    let listener = name.split('.').nth(2).unwrap_or_default();
-    if !listeners.iter().any(|end| end.listener.eq_ignore_ascii_case(listener)) {
-        return Some(format!("there is no listener {}", listener.to_ascii_uppercase()));
-    }
-    match key.effect {
-        Effect::Works if is_of_tls(key) && keys::mechanism_in(name, key.name).is_some() => {
-            Some(format!("brokers read it only as listener.name.{listener}.{}", key.name))
-        }
-        Effect::Works if is_of_tls(key) => reason_of_tls(key, setting, Some(listener), listeners),
-        Effect::Works if !OF_LISTENERS.contains(&key.name) => {
-            Some(format!("{} holds for all listeners alike", key.name))
+    reason_of_prefix(name, key, config).or_else(|| match key.effect {
+        Effect::Works if is_of_tls(key) => {
+            reason_of_tls(key, setting, Some(listener_in(name)), listeners)
         }
         _ => reason_of_key(key, setting),
+    })
+}
+
+/// Returns why a key that works elsewhere does not behind this listener's prefix. Like Kafka, lets
+/// security configs be stored for a listener that comes later.
+pub(super) fn misplaced(name: &str, config: &BrokerConfig) -> Option<String> {
+    let key = keys::listener_key(name).filter(|key| key.effect == Effect::Works)?;
+    let is_of_security = is_of_tls(key) || sasl::SASL_LISTENER_KEYS.contains(&key.name);
+    reason_of_prefix(name, key, config).filter(|_| !is_of_security)
+}
+
+/// `name` is `listener.name.<listener>.…`.
+fn listener_in(name: &str) -> &str {
+    name.split('.').nth(2).unwrap_or_default()
+}
+
+fn reason_of_prefix(name: &str, key: &ConfigKey, config: &BrokerConfig) -> Option<String> {
+    let listener = listener_in(name);
+    let is_among =
+        |ends: &[Endpoint]| ends.iter().any(|end| end.listener.eq_ignore_ascii_case(listener));
+    let is_limit = OF_LISTENERS.contains(&key.name);
+    if !is_among(&config.registry.with(&config.listeners)) {
+        Some(format!("there is no listener {}", listener.to_ascii_uppercase()))
+    } else if key.effect != Effect::Works {
+        None
+    } else if !is_limit && !is_of_tls(key) {
+        Some(format!("{} holds for all listeners alike", key.name))
+    } else if keys::mechanism_in(name, key.name).is_some() {
+        Some(format!("brokers read it only as listener.name.{listener}.{}", key.name))
+    } else if is_limit && !is_among(&config.listeners) {
+        Some("the schema registry has fixed limits".to_owned())
+    } else {
+        None
     }
 }
 

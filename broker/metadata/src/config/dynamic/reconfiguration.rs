@@ -27,7 +27,19 @@ pub fn check_reconfiguration(
     check.cleaner()?;
     check.tls()?;
     check.sasl()?;
-    check.relations()
+    check.prefixes()?;
+    check.elections()?;
+    check_relations(before, after)
+}
+
+/// Refuses changes that violate a constraint between configs, such as a minimum above its maximum.
+/// A violation that existed before does not prevent other changes.
+pub fn check_relations(before: BrokerLayers<'_>, after: BrokerLayers<'_>) -> Result<(), Refusal> {
+    let before = violations(&before);
+    match violations(&after).into_iter().find(|found| !before.contains(found)) {
+        Some(violation) => refuse(violation.message),
+        None => Ok(()),
+    }
 }
 
 struct Check<'a> {
@@ -99,13 +111,22 @@ impl Check<'_> {
         Ok(())
     }
 
-    /// Refuses changes that violate a constraint between configs, such as a minimum above its
-    /// maximum. A violation that existed before does not prevent other changes.
-    fn relations(&self) -> Result<(), Refusal> {
-        let before = violations(&self.before);
-        match violations(&self.after).into_iter().find(|found| !before.contains(found)) {
-            Some(violation) => refuse(violation.message),
+    fn prefixes(&self) -> Result<(), Refusal> {
+        match BrokerConfig::misplaced_key(&self.before, &self.after) {
+            Some((name, reason)) => refuse(format!("{name} would have no effect: {reason}")),
             None => Ok(()),
+        }
+    }
+
+    /// The controller elects for the whole cluster, so it reads no single broker's configs.
+    fn elections(&self) -> Result<(), Refusal> {
+        let key = "unclean.leader.election.enable";
+        match self.after.own.get(key) {
+            Some(value) if self.before.own.get(key) != Some(value) => refuse(format!(
+                "{key} would have no effect on a single broker. Set it for a topic, or as the \
+                 default of all brokers"
+            )),
+            _ => Ok(()),
         }
     }
 }

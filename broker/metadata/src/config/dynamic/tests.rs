@@ -231,3 +231,26 @@ fn a_running_broker_refuses_what_it_cannot_take_over() {
     let checked = check_reconfiguration(config.layers(&none, &none), config.layers(&none, &zero));
     assert_eq!(checked, Ok(()));
 }
+
+#[test]
+fn a_broker_refuses_a_config_in_a_place_where_it_has_no_effect() {
+    let config = BrokerConfig::from_properties([("node.id", "1"), ("log.dirs", "/x")]).unwrap();
+    let none = Overrides::new();
+    let check = |before: &Overrides, after: &Overrides| {
+        check_reconfiguration(config.layers(before, &none), config.layers(after, &none))
+    };
+    for (name, value, reason) in [
+        ("listener.name.plaintext.max.connections.per.ip", "2", "holds for all listeners alike"),
+        ("listener.name.plaintext.plain.max.connections", "2", "brokers read it only as"),
+        ("listener.name.other.max.connections", "2", "there is no listener OTHER"),
+        ("unclean.leader.election.enable", "true", "no effect on a single broker"),
+    ] {
+        let set = overrides(&[(name, value)]);
+        let refusal = check(&none, &set).unwrap_err();
+        assert!(refusal.message().contains(reason), "{refusal:?}");
+        // One that is stored already keeps nobody from other changes, and can be deleted.
+        assert_eq!((check(&set, &set), check(&set, &none)), (Ok(()), Ok(())));
+    }
+    let limit = overrides(&[("listener.name.plaintext.max.connections", "2")]);
+    assert_eq!(check(&none, &limit), Ok(()));
+}

@@ -73,7 +73,7 @@ config_keys! {
     Int "log.flush.offset.checkpoint.interval.ms" = "60000", AtLeast(0), ReadOnly, Works:
         "Time between writes of the recovery point, behind which a start need not read.";
     Long "log.flush.scheduler.interval.ms" = "9223372036854775807", Any, ReadOnly, Works:
-        "How often the broker checks which logs have to be flushed.";
+        "Takes the place of `log.flush.interval.ms` if that is not set.";
     Int "log.flush.start.offset.checkpoint.interval.ms" = "60000", AtLeast(0),
         ReadOnly, CHECKPOINTS:
         "Time between writes of the logs' start offsets.";
@@ -154,5 +154,6 @@ config_keys! {
     Int "replication.quota.window.size.seconds" = "1", AtLeast(1), ReadOnly, THROTTLES:
         "Length of a sample window for throttled replication.";
     Boolean "unclean.leader.election.enable" = "false", Any, ClusterWide, Works:
-        "Whether a replica that is not in sync may lead as a last resort; records may be lost.";
+        "Whether a replica that is not in sync may lead as a last resort; records may be lost. At \
+         run time it can be set for all brokers, not for one.";
 }

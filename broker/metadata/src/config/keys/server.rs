@@ -37,7 +37,8 @@ config_keys! {
     Int "max.connection.creation.rate" = "2147483647", AtLeast(1), ClusterWide, Works:
         "Maximum number of new connections per second, for each listener.";
     Int "max.connections" = "16384", AtLeast(1), ClusterWide, Works:
-        "Maximum number of open connections.";
+        "Maximum number of open connections. Among several listeners, the one between brokers has \
+         as many again, also for each address.";
     Int "max.connections.per.ip" = "4096", AtLeast(0), ClusterWide, Works:
         "Maximum number of open connections from one IP address.";
     String "max.connections.per.ip.overrides" = "", Any, ClusterWide, Works:

@@ -167,13 +167,11 @@ fn every_typed_config_is_used() {
     // The crates of the broker are in its folder.
     let product = product_code(&sources().join("../.."));
     let mut count = 0;
-    for file in [
-        "config/broker.rs",
-        "config/broker/groups.rs",
-        "config/broker/transactions.rs",
-        "config/topic.rs",
-    ] {
-        let text = std::fs::read_to_string(sources().join(file)).unwrap();
+    let parts = std::fs::read_dir(sources().join("config/broker")).unwrap();
+    let parts = parts.map(|entry| entry.unwrap().path()).filter(|path| path.is_file());
+    for file in parts.chain(["config/broker.rs", "config/topic.rs"].map(|top| sources().join(top)))
+    {
+        let (text, file) = (std::fs::read_to_string(&file).unwrap(), file.display());
         for line in text.lines() {
             let Some(field) = line.strip_prefix("    pub ").and_then(|rest| rest.split_once(": "))
             else {
