@@ -100,12 +100,17 @@ run_family() { # FAMILY
     done
 }
 
-for family in "${families[@]}"; do
-    for version in $(setting "$family" kafka); do
-        download "$version"
-        build_shim "$version"
+# Runs of different families may start at the same time.
+mkdir -p "$cache"
+(
+    flock 9
+    for family in "${families[@]}"; do
+        for version in $(setting "$family" kafka); do
+            download "$version"
+            build_shim "$version"
+        done
     done
-done
+) 9>"$cache/.lock"
 # A family with one worker mostly waits, so it runs beside the others. Ctrl-C reaches it only through the trap.
 trap 'for process in $(jobs -p); do pkill -KILL -P "$process" unshare; kill "$process"; done 2>/dev/null || true' EXIT
 beside=()

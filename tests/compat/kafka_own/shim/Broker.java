@@ -41,8 +41,11 @@ final class Broker implements Part {
             case "brokerState" -> runs() ? BrokerState.RUNNING : settings == null ? BrokerState.NOT_RUNNING : BrokerState.SHUTTING_DOWN;
             case "boundPort" -> settings.ports.get(((ListenerName) args[0]).value());
             case "brokerId" -> id;
+            // start() has waited for the registration.
+            case "lifecycleManager" -> Part.with("initialUnfenceFuture", null);
             case "clusterId" -> metadata().clusterId();
             case "config" -> server.config();
+            case "metrics" -> Counters.of(this);
             case "socketServer", "dataPlaneRequestProcessor" -> this;
             default -> views.answer(method, args);
         };
@@ -75,7 +78,7 @@ final class Broker implements Part {
         }
         process = cluster.processes.serve("broker-" + id, "broker", "serve", "--config", file.toString());
         Processes.await("the registration", () -> metadata().brokers().find(id) != null);
-        UncleanElections.register();
+        Counters.register();
         cluster.setFeatures(settings.wire);
         return null;
     }

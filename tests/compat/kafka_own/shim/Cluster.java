@@ -66,7 +66,10 @@ final class Cluster {
             }
             case "awaitShutdown" -> null;
             case "controller" -> decisions(server);
-            case "authorizerPlugin" -> anyBroker().answer(method, args);
+            case "authorizerPlugin", "quotaManagers" -> anyBroker().answer(method, args);
+            // These tests use the controller only as a way to an administrative API, which every broker of Ottla serves.
+            case "socketServer" ->
+                Notes.isCalledFrom("kafka.server.BaseRequestTest.") ? Part.with("boundPort", anyBroker().settings.firstPort()) : Part.INTERNAL;
             case "raftManager" -> (Part) (log, none) ->
                 log.getName().endsWith("Log") ? Part.with("endOffset", new LogOffsetMetadata(1)) : Part.INTERNAL;
             default -> Part.INTERNAL;

@@ -26,6 +26,11 @@ final class Notes {
         return new Error("needs the inside of Kafka's server: " + what);
     }
 
+    /** Whether a method is on the stack whose CLASS.METHOD contains this text. */
+    static boolean isCalledFrom(String text) {
+        return StackWalker.getInstance().walk(calls -> calls.anyMatch(call -> (call.getClassName() + "." + call.getMethodName()).contains(text)));
+    }
+
     static void remark(String text) {
         CURRENT.get().remarks.add(text);
     }

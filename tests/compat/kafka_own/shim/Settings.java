@@ -76,6 +76,10 @@ final class Settings {
         file.put("listener.security.protocol.map", join(protocols, ":"));
     }
 
+    int firstPort() {
+        return ports.values().iterator().next();
+    }
+
     private String builderOf(String listener) {
         return file.getProperty("listener.name." + listener.toLowerCase(Locale.ROOT) + "." + BUILDER, file.getProperty(BUILDER, ""));
     }

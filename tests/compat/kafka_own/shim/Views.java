@@ -15,6 +15,7 @@ import org.apache.kafka.common.errors.NotLeaderOrFollowerException;
 import org.apache.kafka.common.message.*;
 import org.apache.kafka.common.message.MetadataResponseData.MetadataResponsePartition;
 import org.apache.kafka.common.metadata.*;
+import org.apache.kafka.common.metrics.Quota;
 import org.apache.kafka.coordinator.group.GroupConfig;
 import org.apache.kafka.image.MetadataDelta;
 import org.apache.kafka.image.MetadataImage;
@@ -24,6 +25,7 @@ import org.apache.kafka.server.authorizer.Authorizer;
 import org.apache.kafka.server.common.KRaftVersion;
 import org.apache.kafka.server.common.MetadataVersion;
 import org.apache.kafka.storage.internals.log.LogConfig;
+import org.apache.kafka.storage.internals.log.ProducerStateEntry;
 
 /** What tests read from the memory of Kafka's broker, learned from Ottla's by requests and from its folders. */
 record Views(Broker broker) implements Part {
@@ -35,6 +37,7 @@ record Views(Broker broker) implements Part {
             case "groupCoordinator", "transactionCoordinator", "groupConfigManager" -> (Part) this::coordinators;
             case "authorizerPlugin" -> broker.settings.hasAuthorizer() ? Part.with("get", Part.as(Authorizer.class, security())) : null;
             case "tokenCache" -> security();
+            case "quotaManagers" -> Part.with("controllerMutation", (Part) this::mutationQuota);
             case "isConsumerGroupProtocolEnabled" -> features().getOrDefault("group.version", (short) 0) > 0
                 && broker.settings.file.getProperty("group.coordinator.rebalance.protocols", "consumer").contains("consumer");
             default -> INTERNAL;
@@ -43,6 +46,15 @@ record Views(Broker broker) implements Part {
 
     private Security security() {
         return new Security(broker.settings.wire);
+    }
+
+    private Object mutationQuota(Method method, Object[] args) throws IOException {
+        if (!method.getName().equals("quota") || !(args[0] instanceof String user)) return INTERNAL;
+        var entity = new DescribeClientQuotasRequestData.ComponentData().setEntityType("user").setMatch(user);
+        DescribeClientQuotasResponseData response =
+            broker.settings.wire.ask(new DescribeClientQuotasRequestData().setComponents(List.of(entity)).setStrict(true), 1);
+        return Quota.upperBound(response.entries().stream().flatMap(entry -> entry.values().stream())
+            .filter(quota -> quota.key().equals("controller_mutation_rate")).mapToDouble(quota -> quota.value()).findAny().orElse(Long.MAX_VALUE));
     }
 
     private Object coordinators(Method method, Object[] args) throws Exception {
@@ -131,8 +143,25 @@ record Views(Broker broker) implements Part {
             case "logStartOffset" -> fetchAtEnd(partition).logStartOffset();
             case "highWatermark" -> fetchAtEnd(partition).highWatermark();
             case "logEndOffset" -> end(partition);
+            case "producerStateManager" -> (Part) (asked, none) -> asked.getName().equals("activeProducers") ? producers(partition) : INTERNAL;
             default -> INTERNAL;
         };
+    }
+
+    private Map<Long, Object> producers(TopicPartition partition) throws IOException {
+        var request = new DescribeProducersRequestData();
+        request.topics().add(new DescribeProducersRequestData.TopicRequest().setName(partition.topic()).setPartitionIndexes(List.of(partition.partition())));
+        DescribeProducersResponseData response = broker.settings.wire.ask(request, 0);
+        Map<Long, Object> producers = new HashMap<>();
+        for (var producer : response.topics().get(0).partitions().get(0).activeProducers()) {
+            Part entry = (method, args) -> switch (method.getName()) {
+                case "producerId" -> producer.producerId();
+                case "producerEpoch" -> (short) producer.producerEpoch();
+                default -> INTERNAL;
+            };
+            producers.put(producer.producerId(), Part.as(ProducerStateEntry.class, entry));
+        }
+        return producers;
     }
 
     private File folder(TopicPartition partition) {
