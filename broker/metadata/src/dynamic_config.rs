@@ -28,6 +28,11 @@ pub struct EffectiveConfig {
 }
 
 impl EffectiveConfig {
+    /// With the dynamic configs that are ignored, so that operators can see and delete them.
+    pub fn stored_layers(&self) -> BrokerLayers<'_> {
+        self.config.layers(&self.own, &self.all)
+    }
+
     /// The settings as text, for requests that describe or validate configs.
     pub fn layers(&self) -> BrokerLayers<'_> {
         self.config.layers(&self.usable.own, &self.usable.all)
@@ -121,6 +126,15 @@ mod tests {
         assert!(Arc::ptr_eq(&first, &dynamic.clone().at(&image)));
         set(&mut image, "1", &[("leader.replication.throttled.rate", "9")]);
         assert_eq!(dynamic.at(&image).config.throttles.leader_rate, 9);
+    }
+
+    #[test]
+    fn a_config_that_is_ignored_is_named_and_stays_visible() {
+        let (dynamic, mut image) = (dynamic(), MetadataImage::default());
+        set(&mut image, DEFAULT_ENTITY, &[("max.connections.per.ip", "0")]);
+        let effective = dynamic.at(&image);
+        assert!(effective.problem().unwrap().contains("max.connections.per.ip"));
+        assert_eq!((effective.layers().all.len(), effective.stored_layers().all.len()), (0, 1));
     }
 
     #[test]

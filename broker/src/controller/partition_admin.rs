@@ -350,6 +350,10 @@ fn check_target(
         if !image.brokers.contains_key(broker) && !partition.replicas.contains(broker) {
             return invalid(format!("broker {broker}, but no such broker is registered."));
         }
+        let lacks_directory = image.brokers.get(broker).is_some_and(|it| it.log_dirs.is_incomplete);
+        if lacks_directory && !partition.replicas.contains(broker) {
+            return invalid(format!("broker {broker}, but a log directory of it is missing."));
+        }
         // A replica may stay on a cordoned broker, so that two can be drained at once.
         if image.is_cordoned(*broker) && (are_all_cordoned || !partition.replicas.contains(broker))
         {

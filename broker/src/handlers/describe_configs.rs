@@ -87,8 +87,8 @@ fn entries(
             Ok(client_metrics::describe(&image.client_metrics_overrides(name)))
         }
         ConfigResource::Loggers => Ok(loggers::describe(&log_levels()?)),
-        ConfigResource::AllBrokers => Ok(describe_all_brokers(&layers)),
-        ConfigResource::ThisBroker => Ok(describe_broker(&layers)),
+        ConfigResource::AllBrokers => Ok(describe_all_brokers(&effective.stored_layers())),
+        ConfigResource::ThisBroker => Ok(describe_broker(&effective.stored_layers())),
     }
 }
 

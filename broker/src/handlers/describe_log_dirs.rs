@@ -58,9 +58,11 @@ pub(crate) fn handle(
         });
         describe(dir, current.chain(futures))
     });
+    let effective = context.parts.dynamic.at(&context.image);
     let missing = manager.missing_dirs().iter().map(|(path, _)| DescribeLogDirsResult {
         log_dir: path.to_string_lossy().into_owned().into(),
         error_code: ErrorCode::KafkaStorageError.code(),
+        is_cordoned: effective.config.cordon.covers(path),
         ..DescribeLogDirsResult::default()
     });
     let results = results.chain(missing).collect();

@@ -15,7 +15,7 @@ use ottla_common::types::{BrokerId, TopicPartition};
 pub use self::execution::{Transfer, elect_preferred};
 use self::planner::{SizedPartition, Target};
 use super::OperationError;
-use super::drain::is_cordoned;
+use super::drain::takes_replicas;
 use super::reassignment::{Placed, Plan};
 use super::topics::{Partition, Topic, describe, leader};
 use ottla_client::admin::{Admin, OngoingReassignment};
@@ -55,7 +55,7 @@ impl Balance {
     pub async fn read(admin: &Admin) -> Result<Self, OperationError> {
         let topics = settled(admin, &[]).await?;
         let running = running(admin).await?;
-        let targets = not_cordoned(admin, &running).await?;
+        let targets = open_targets(admin, &running).await?;
         let mut replicas = partitions(&topics).flat_map(|(_, each)| &each.replica_nodes);
         if let Some(id) = replicas.find(|id| !running.iter().any(|broker| broker.id == **id)) {
             return Err(OperationError::ReplicasOnStoppedBroker(BrokerId(*id)));
@@ -193,10 +193,10 @@ async fn running(admin: &Admin) -> Result<Vec<Target>, ClientError> {
     Ok(brokers.map(|broker| Target { id: broker.id.0, rack: broker.rack.clone() }).collect())
 }
 
-async fn not_cordoned(admin: &Admin, running: &[Target]) -> Result<Vec<Target>, OperationError> {
+async fn open_targets(admin: &Admin, running: &[Target]) -> Result<Vec<Target>, OperationError> {
     let mut targets = Vec::new();
     for broker in running {
-        if !is_cordoned(admin, BrokerId(broker.id)).await? {
+        if takes_replicas(admin, BrokerId(broker.id)).await? {
             targets.push(broker.clone());
         }
     }

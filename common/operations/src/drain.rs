@@ -11,6 +11,7 @@ use ottla_common::coordination::protocol::{CoordinationError, Op};
 use ottla_common::kafka_client::ClientError;
 use ottla_common::types::{BrokerId, TopicPartition};
 use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::describe_log_dirs::response::DescribeLogDirsResult;
 
 use super::reassignment::{self, Placed, Plan};
 use super::topics::{self, Topic, leader};
@@ -119,7 +120,26 @@ fn configs_path(broker: BrokerId) -> String {
     ConfigOverrides::path(ConfigKind::Brokers, &broker.to_string())
 }
 
-/// Whether the broker takes no new replicas.
+/// Whether a plan may put new replicas on the broker. One that has started without a directory
+/// would never create them.
+pub(super) async fn takes_replicas(
+    admin: &Admin,
+    broker: BrokerId,
+) -> Result<bool, OperationError> {
+    Ok(!is_cordoned(admin, broker).await?
+        && log_dirs(admin, broker).await?.iter().all(|dir| dir.error_code == 0))
+}
+
+async fn log_dirs(
+    admin: &Admin,
+    broker: BrokerId,
+) -> Result<Vec<DescribeLogDirsResult>, OperationError> {
+    let no_topics: &[&str] = &[];
+    let dirs = admin.describe_log_dirs(broker, Some(no_topics)).await;
+    dirs.map_err(|error| OperationError::CordonUnknown { broker, error })
+}
+
+/// Whether all log directories of the broker are cordoned.
 pub(super) async fn is_cordoned(admin: &Admin, broker: BrokerId) -> Result<bool, OperationError> {
     let unknown = |error: ClientError| OperationError::CordonUnknown { broker, error };
     let entries =
@@ -133,8 +153,7 @@ pub(super) async fn is_cordoned(admin: &Admin, broker: BrokerId) -> Result<bool,
         return Ok(true);
     }
     // Only the broker can tell: its configs may have relative paths, or `log.dir`.
-    let no_topics: &[&str] = &[];
-    let dirs = admin.describe_log_dirs(broker, Some(no_topics)).await.map_err(unknown)?;
+    let dirs = log_dirs(admin, broker).await?;
     Ok(!dirs.is_empty() && dirs.iter().all(|dir| dir.is_cordoned))
 }
 
@@ -157,7 +176,7 @@ async fn start_moves(admin: &Admin, broker: BrokerId) -> Result<usize, Operation
     for each in admin.describe_cluster(false).await?.brokers {
         let id = BrokerId(each.broker_id);
         racks.extend(each.rack.map(|rack| (id, rack.to_string())));
-        if id != broker && !is_cordoned(admin, id).await? {
+        if id != broker && takes_replicas(admin, id).await? {
             candidates.insert(id);
         }
     }

@@ -24,14 +24,16 @@ pub enum OperationError {
     FactorTooLarge { factor: usize, brokers: usize },
     #[error(
         "topic {topic} needs {replication_factor} brokers for its replicas, and {brokers} are \
-         running and not drained"
+         running, not drained and without an offline directory"
     )]
     TooFewUsableBrokers { topic: String, replication_factor: usize, brokers: usize },
     #[error("broker {0} has replicas and is down; start it, or drain it")]
     ReplicasOnStoppedBroker(BrokerId),
     #[error("{} partitions are being reassigned: {}; wait for them", .0.len(), first_names(.0))]
     StillMoving(Vec<TopicPartition>),
-    #[error("{0} has a replica on every other broker; add a broker, or reduce the replicas")]
+    #[error(
+        "{0} is on every other broker that takes replicas; add a broker, or reduce the replicas"
+    )]
     NoOtherBroker(TopicPartition),
     #[error(
         "broker {broker} is down, and {} of its partitions have no leader to copy from: {}; start \

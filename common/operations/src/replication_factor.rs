@@ -7,7 +7,7 @@ use ottla_common::types::{BrokerId, TopicPartition};
 
 use super::OperationError;
 use super::balance::settled;
-use super::drain::is_cordoned;
+use super::drain::takes_replicas;
 use super::reassignment::{Placed, Plan};
 use super::topics::Partition;
 use ottla_client::admin::Admin;
@@ -15,7 +15,7 @@ use ottla_client::admin::Admin;
 #[derive(Debug, Default)]
 struct Host {
     rack: Option<String>,
-    /// Whether it is running and not drained.
+    /// Whether it is running and takes replicas.
     is_open: bool,
     /// Its replicas of the topic.
     replicas: usize,
@@ -26,7 +26,7 @@ pub async fn plan(admin: &Admin, topic: &str, factor: usize) -> Result<Plan, Ope
     let mut hosts = BTreeMap::new();
     for broker in admin.describe_cluster(false).await?.brokers {
         // A client that may not read the brokers' configs learns of a cordon from the controller.
-        let is_open = !is_cordoned(admin, BrokerId(broker.broker_id)).await.unwrap_or(false);
+        let is_open = takes_replicas(admin, BrokerId(broker.broker_id)).await.unwrap_or(true);
         let rack = broker.rack.map(|rack| rack.to_string());
         hosts.insert(broker.broker_id, Host { rack, is_open, replicas: 0 });
     }

@@ -5,8 +5,9 @@ use std::time::{Duration, Instant};
 
 use ottla_client::admin::{Admin, NewTopic};
 use ottla_client::producer::{Producer, ProducerOptions};
-use ottla_common::types::BrokerId;
+use ottla_common::types::{BrokerId, TopicPartition};
 use ottla_operations::health::{HealthProblem, HealthReport};
+use ottla_operations::replication_factor;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::fetch::FetchRequest;
 use ottla_protocol::messages::fetch::request::{FetchPartition, FetchTopic};
@@ -42,7 +43,7 @@ async fn a_broker_without_one_of_its_directories_says_so_and_is_spared_new_repli
     brokers.start_broker(1).await.unwrap();
     let admin = Admin::new(connect(&brokers.bootstrap()).await);
     until_problems(&admin, &["disk_offline"]).await;
-    let dirs = admin.describe_log_dirs(BrokerId(1), Some(&[TOPIC])).await.unwrap();
+    let dirs = admin.describe_log_dirs(BrokerId(1), None).await.unwrap();
     let errors: Vec<i16> = dirs.iter().map(|dir| dir.error_code).collect();
     assert_eq!(errors, [0, ErrorCode::KafkaStorageError.code()]);
 
@@ -55,6 +56,11 @@ async fn a_broker_without_one_of_its_directories_says_so_and_is_spared_new_repli
     let image = brokers.broker(2).parts().image.load();
     let partitions = &image.topic("anywhere").unwrap().partitions;
     assert!(partitions.iter().all(|partition| partition.replicas == [BrokerId(2)]));
+
+    let moved = [(TopicPartition::new("anywhere", 0), Some(vec![BrokerId(1)]))].into();
+    let refusal = admin.alter_partition_reassignments(&moved).await.unwrap().remove(0).1;
+    assert!(refusal.unwrap_err().to_string().contains("a log directory of it is missing"));
+    assert!(replication_factor::plan(&admin, "anywhere", 2).await.is_err());
     brokers.stop().await;
 }
 

@@ -94,7 +94,11 @@ def forget(folder):
         return
     with open(folder / "retried.tsv", "a", encoding="utf-8") as retried:
         retried.writelines(result.line + "\n" for result in again)
-    kept = [result.line for result in read_results(folder / "results.tsv") if result not in again]
+    parents = tuple(result.test + "#" for result in again)
+    kept = [
+        result.line for result in read_results(folder / "results.tsv")
+        if result not in again and (result.outcome == "crashed" or not result.test.startswith(parents))
+    ]
     (folder / "results.tsv").write_text("".join(line + "\n" for line in kept), encoding="utf-8")
     classes = {result.test.split("#")[0] for result in again}
     finished = [line for line in lines(folder / "finished.txt") if line.split("#")[0] not in classes]
@@ -120,9 +124,23 @@ def count(folder, problems):
         else:
             counts["skipped"] += 1
     counts["run"] = sum(counts[column] for column in ("passed", *KINDS, "unexpected"))
+    repeated = {result.test for result in results if result.has_failed or result.outcome == "passed"}
+    problems += [f"failed, and did not run again: {test}" for test in sorted(retried) if not has_run_again(test, repeated)]
+    if counts["skipped"] > skips_allowed(folder.name):
+        problems.append(f"{counts['skipped']} tests were skipped, more than families/{folder.name}.txt allows")
     if not ONLY:
         problems += gaps(folder, results)
     return counts
+
+
+def has_run_again(test, repeated):
+    """A class has a result of its own only if its set-up or teardown fails. Then `forget` has all its tests repeated."""
+    return test in repeated or any(other.startswith(test + "#") for other in repeated)
+
+
+def skips_allowed(family):
+    settings = (line.split() for line in lines(HERE / "families" / f"{family}.txt"))
+    return next((int(words[1]) for words in settings if words[0] == "skips"), 10**6)
 
 
 def gaps(folder, results):

@@ -65,6 +65,9 @@ public final class Run implements TestExecutionListener {
                 .configurationParameter("junit.jupiter.execution.timeout.default", "300s");
             var config = LauncherConfig.builder().enablePostDiscoveryFilterAutoRegistration(false);
             LauncherFactory.create(config.build()).execute(request.build(), this);
+            // A cluster that all tests of the class have shared has stopped only now.
+            for (Cluster cluster : notes.clusters) noteCrash(cluster.logs());
+            if (!notes.crashes.isEmpty()) record("crashed", type, null);
             for (Cluster cluster : notes.clusters) cluster.discard();
             if (ONLY.pattern().isEmpty()) Results.finish(line);
         } catch (Throwable error) {
@@ -100,6 +103,10 @@ public final class Run implements TestExecutionListener {
         record(outcome, Results.name(test.getUniqueId()), result.getThrowable().orElse(null));
     }
 
+    private void noteCrash(String logs) {
+        if (logs.contains("panicked")) notes.crashes.add("a server has panicked");
+    }
+
     private void record(String outcome, String test, Throwable error) {
         // A test that has timed out leaves the flag set, and files would refuse to be written.
         Thread.interrupted();
@@ -108,7 +115,7 @@ public final class Run implements TestExecutionListener {
             if (error != null) error.printStackTrace(new PrintWriter(details));
             for (Cluster cluster : notes.clusters) {
                 String logs = cluster.logs();
-                if (logs.contains("panicked")) notes.crashes.add("a server has panicked");
+                noteCrash(logs);
                 details.append(logs);
                 if (!cluster.runs() && notes.clusters.remove(cluster)) cluster.discard();
             }
