@@ -9,7 +9,7 @@
 #   WORKERS=N    classes that run side by side (default: 6)
 #   OUT=FOLDER   for the results (default: $SUITES_DIR/kafka_own/results)
 #
-# Needs Linux with unshare, ip and pkill, a JDK 17 and mvn.
+# Needs Linux with unshare, flock, ip and pkill, a JDK 17 and mvn.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 . "$here/../../harness/suite.sh"
@@ -27,7 +27,7 @@ families=("$@")
 for family in "${families[@]}"; do
     [ -f "$here/families/$family.txt" ] || { echo "there is no family $family in $here/families" >&2; exit 2; }
 done
-for program in java javac mvn unshare ip pkill; do
+for program in java javac mvn unshare flock ip pkill; do
     command -v $program >/dev/null || { echo "$program is not on the PATH" >&2; exit 1; }
 done
 
