@@ -117,7 +117,7 @@ async fn a_broker_can_be_removed_after_its_replicas_have_moved() {
     let operator = Operator::new().await;
     let mut brokers = cluster(3, &[("orders", &[1, 2]), ("wide", &[1, 2, 3])]).await;
     let refused = operator.run(&brokers, &["cluster", "drain", "1"]).await;
-    assert!(refused.stderr.contains("wide-0 has a replica on every other broker"), "{refused:?}");
+    assert!(refused.stderr.contains("wide-0 is on every other broker"), "{refused:?}");
     assert_eq!(operator.state_of_first(&brokers).await, "up", "it still accepts replicas");
     let deleted = operator.run(&brokers, &["topics", "delete", "typo", "wide"]).await;
     assert_eq!((deleted.code, &*deleted.stdout), (1, "Deleted topic wide\n"), "{deleted:?}");
