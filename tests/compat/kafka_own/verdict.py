@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Compares the results of Kafka's tests with expected.tsv.
 
-usage: verdict.py judge OUT FAMILY…    prints the counts; fails on an unexpected failure or pass, and on a row that matches no test
+usage: verdict.py judge OUT FAMILY…    prints the counts; fails on an unexpected failure or pass, on a skip, and on a row that matches no test
        verdict.py settled OUT FAMILY   fails if a test has failed unexpectedly
        verdict.py forget OUT FAMILY    moves those failures to retried.tsv, so that the next run repeats the tests
 
@@ -123,11 +123,10 @@ def count(folder, problems):
                 problems.append(f"passed, but expected.tsv lists it as {row.pattern}: {result.name}")
         else:
             counts["skipped"] += 1
+            problems.append(f"{result.outcome}: {result.name}: {result.message}")
     counts["run"] = sum(counts[column] for column in ("passed", *KINDS, "unexpected"))
     repeated = {result.test for result in results if result.has_failed or result.outcome == "passed"}
     problems += [f"failed, and did not run again: {test}" for test in sorted(retried) if not has_run_again(test, repeated)]
-    if counts["skipped"] > skips_allowed(folder.name):
-        problems.append(f"{counts['skipped']} tests were skipped, more than families/{folder.name}.txt allows")
     if not ONLY:
         problems += gaps(folder, results)
     return counts
@@ -136,11 +135,6 @@ def count(folder, problems):
 def has_run_again(test, repeated):
     """A class has a result of its own only if its set-up or teardown fails. Then `forget` has all its tests repeated."""
     return test in repeated or any(other.startswith(test + "#") for other in repeated)
-
-
-def skips_allowed(family):
-    settings = (line.split() for line in lines(HERE / "families" / f"{family}.txt"))
-    return next((int(words[1]) for words in settings if words[0] == "skips"), 10**6)
 
 
 def gaps(folder, results):
