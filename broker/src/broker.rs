@@ -141,6 +141,7 @@ impl Broker {
     ) -> Result<RunningBroker, Error> {
         let problems = Problems::default();
         logs::refuse_foreign(&config)?;
+        preflight::audit_problem(&config).map(Error::Config).map_or(Ok(()), Err)?;
         let store = tiering::open_store(&config.bucket).map_err(Error::Config)?;
 
         // Bind.

@@ -49,6 +49,14 @@ impl Serve {
             Some(Err(error @ ConfigError::Unreadable { .. })) => return Err(error),
             read => errors.extend(read.and_then(Result::err)),
         }
+        if let Some(path) = &self.config
+            && ["data.dir", "dataDir"].iter().any(|key| settings.get(key).is_some())
+            && ["log.dir", "log.dirs"].iter().all(|key| settings.get(key).is_none())
+            && ["id", "listen", "clientPort"].iter().any(|key| settings.get(key).is_some())
+        {
+            let reason = "this is a coordinator's file, for \"ottla coordinator serve\"".to_owned();
+            return Err(ConfigError::Malformed { place: path.display().to_string(), reason });
+        }
         errors.extend(settings.add_environment("OTTLA_BROKER_", std::env::vars_os()).err());
         for text in &self.overrides {
             errors.extend(settings.add_flag("--override", text).err());

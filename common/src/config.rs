@@ -238,9 +238,7 @@ impl Settings {
         let all: Vec<&str> = all.into_iter().collect();
         let unknown = self.settings.iter().filter(|(key, _)| !is_known(key));
         let errors = unknown.map(|(key, setting)| {
-            let near = all.iter().map(|known| (edit_distance(key, known), known)).min();
-            let near = near.filter(|(distance, _)| *distance <= 3.min(key.len() / 3));
-            let hint = near.map(|(_, known)| format!("; did you mean {known:?}?"));
+            let hint = crate::text::did_you_mean(key, all.iter().copied());
             if hint.is_none() && may_be_secret(key, &setting.value) {
                 let reason = "an unknown key without a value, not shown since it may be part of a \
                               secret; a value continues on the next line only after a backslash";
@@ -459,26 +457,6 @@ fn unescape(text: &str) -> Result<String, String> {
         }
     }
     Ok(plain)
-}
-
-/// The Levenshtein distance.
-fn edit_distance(left: &str, right: &str) -> usize {
-    let right: Vec<char> = right.chars().collect();
-    let mut row: Vec<usize> = (0..=right.len()).collect();
-    for (index, left_char) in left.chars().enumerate() {
-        let mut diagonal = index;
-        let mut before = index + 1;
-        let mut next = Vec::with_capacity(row.len());
-        next.push(before);
-        for (above, right_char) in row.iter().skip(1).zip(&right) {
-            let replaced = diagonal + usize::from(left_char != *right_char);
-            before = replaced.min(above + 1).min(before + 1);
-            diagonal = *above;
-            next.push(before);
-        }
-        row = next;
-    }
-    row.last().copied().unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -215,6 +215,35 @@ pub fn with_causes(error: &(dyn std::error::Error + 'static)) -> String {
     line
 }
 
+/// `; did you mean …?` with the most similar of the known names, if one is similar enough.
+pub fn did_you_mean<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> Option<String> {
+    let distance_max = 3.min(name.len() / 3);
+    // This also bounds the work for a long name.
+    let candidates = known.into_iter().filter(|it| it.len().abs_diff(name.len()) <= distance_max);
+    let (distance, nearest) = candidates.map(|it| (edit_distance(name, it), it)).min()?;
+    (distance <= distance_max).then(|| format!("; did you mean {nearest:?}?"))
+}
+
+/// The Levenshtein distance.
+fn edit_distance(left: &str, right: &str) -> usize {
+    let right: Vec<char> = right.chars().collect();
+    let mut row: Vec<usize> = (0..=right.len()).collect();
+    for (index, left_char) in left.chars().enumerate() {
+        let mut diagonal = index;
+        let mut before = index + 1;
+        let mut next = Vec::with_capacity(row.len());
+        next.push(before);
+        for (above, right_char) in row.iter().skip(1).zip(&right) {
+            let replaced = diagonal + usize::from(left_char != *right_char);
+            before = replaced.min(above + 1).min(before + 1);
+            diagonal = *above;
+            next.push(before);
+        }
+        row = next;
+    }
+    row.last().copied().unwrap_or_default()
+}
+
 /// Percent-encodes everything but ASCII letters, digits, `-`, `.` and `_`.
 pub(crate) fn percent_encoded(text: &str) -> String {
     const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');

@@ -140,6 +140,12 @@ impl Config {
 
     /// Parses settings. Unknown names are errors. Reports all errors together.
     pub fn from_settings(settings: &Settings) -> Result<Self, ConfigError> {
+        if let Some(setting) = settings.get("log.dirs")
+            && ["listeners", "node.id", "broker.id"].iter().any(|key| settings.get(key).is_some())
+        {
+            let reason = "this is a broker's file, for \"ottla broker\"".to_owned();
+            return Err(ConfigError::Malformed { place: setting.place.clone(), reason });
+        }
         let mut mistakes = Mistakes::default();
         let keys = || {
             KEYS.into_iter()

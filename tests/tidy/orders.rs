@@ -87,7 +87,7 @@ const OPERATIONS: Order = &[
     ("balance", &["drain"]),
     ("replication_factor", &["balance"]),
     ("status", &["drain"]),
-    ("health", &["status"]),
+    ("health", &["history", "status"]),
     ("why", &["bucket", "health", "lag", "mirror", "registry"]),
 ];
 
@@ -203,6 +203,7 @@ const SHARE: Order = &[
 const CLI_RECORDS: Order = &[
     ("output", &[]),
     ("flag_values", &[]),
+    ("threads", &[]),
     ("key_values", &["flag_values", "output"]),
     ("properties", &["profiles"]),
     ("profiles", &["output"]),
@@ -210,7 +211,7 @@ const CLI_RECORDS: Order = &[
     ("context", &["profiles", "properties", "waiting"]),
     ("registry", &["context"]),
     ("connect", &["context"]),
-    ("commands", &["context", "key_values", "registry"]),
+    ("commands", &["context", "key_values", "registry", "threads"]),
     ("kafka_tools", &["commands"]),
 ];
 

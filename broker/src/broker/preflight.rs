@@ -33,11 +33,7 @@ pub(crate) async fn problems(config: &BrokerConfig) -> Vec<String> {
     {
         problems.push(format!("TLS of http.listen: {error}"));
     }
-    if let Some(file) = &config.authorization.audit_log_file
-        && let Err(error) = check_writable(file)
-    {
-        problems.push(format!("audit.log.file: cannot write to {}: {error}", file.display()));
-    }
+    problems.extend(audit_problem(config));
     problems.extend(foreign_addresses(config).await);
     problems.extend(super::kerberos::problems(config).await);
     let mechanisms = config.sasl.listeners.values().flat_map(|listener| &listener.mechanisms);
@@ -47,6 +43,20 @@ pub(crate) async fn problems(config: &BrokerConfig) -> Vec<String> {
         }
     }
     problems
+}
+
+/// The file is opened only once the coordinators have answered, which may take long.
+pub(super) fn audit_problem(config: &BrokerConfig) -> Option<String> {
+    let file = config.authorization.audit_log_file.as_ref()?;
+    // The broker creates its log directories, with the folders above them.
+    let is_created = |folder: &Path| {
+        !folder.exists() && config.log_dirs.iter().any(|dir| dir.starts_with(folder))
+    };
+    let error = check_writable(file).err().filter(|_| !file.parent().is_some_and(is_created))?;
+    let file = file.display();
+    Some(format!(
+        "audit.log.file: cannot write to {file}: {error}; its folder must exist and be writable"
+    ))
 }
 
 fn check_writable(file: &Path) -> io::Result<()> {

@@ -127,9 +127,9 @@ impl CoordinatorWait<'_> {
             (None, None) => format!("no answer from {} yet", self.client.addresses()),
         };
         warn!(
-            "waiting for the coordinator: {reason}. Check that a majority of its members is \
-             running at the addresses in coordinator.connect, and update it if they were all \
-             replaced. If they run, their logs say whether they refuse this broker"
+            "waiting for the coordinator: {reason}. Check that a majority of its members (of a new \
+             ensemble, all) is running at the addresses in coordinator.connect, and update it if \
+             they were all replaced. If they run, their logs say whether they refuse this broker"
         );
     }
 }

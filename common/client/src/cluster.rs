@@ -22,8 +22,8 @@ use futures_util::{FutureExt, StreamExt};
 use ottla_common::kafka_client::{ClientError, ClientOptions, Connection};
 use ottla_common::types::{BrokerId, TopicPartition};
 use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::messages::metadata::MetadataRequest;
 use ottla_protocol::messages::metadata::request::MetadataRequestTopic;
-use ottla_protocol::messages::metadata::{MetadataRequest, MetadataResponse};
 use ottla_protocol::request::ApiRequest;
 use parking_lot::Mutex;
 use tokio::time::timeout;
@@ -41,6 +41,9 @@ use waits::{Waiting, Waits};
 
 /// How long to wait for a server before trying the next one in parallel.
 const STAGGER: Duration = Duration::from_millis(500);
+
+/// A broker that has left a request unanswered for this long may be frozen, so others are preferred.
+const STALLED_AFTER: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterOptions {
@@ -205,12 +208,46 @@ impl Cluster {
         let _waiting = self.waiting("a connection to any broker");
         let connection = connection.await?;
         let _waiting = self.waiting(format!("metadata from {}", connection.address()));
-        let response: MetadataResponse = connection.send(&request).await?;
+        let response = self.send_hedged(connection, &request).await?;
         let error = ErrorCode::from_code(response.error_code);
         ClientError::check(|| "Metadata".to_owned(), error, None::<&str>)?;
         let metadata = Arc::new(self.metadata().updated(&response, all_topics));
         self.inner.metadata.store(Arc::clone(&metadata));
         Ok(metadata)
+    }
+
+    async fn send_hedged<R: ApiRequest + Sync>(
+        &self,
+        first: Connection,
+        request: &R,
+    ) -> Result<R::Response, ClientError> {
+        self.hedged(first, |to| async move { to.send(request).await }).boxed().await
+    }
+
+    /// Asks another broker too while `first` does not answer, and returns the earlier answer. For
+    /// requests that every broker answers at once, and that change nothing.
+    async fn hedged<T, A: Future<Output = Result<T, ClientError>>>(
+        &self,
+        first: Connection,
+        ask: impl Fn(Connection) -> A,
+    ) -> Result<T, ClientError> {
+        let address = first.address().to_owned();
+        let second = async {
+            loop {
+                tokio::time::sleep(STALLED_AFTER).await;
+                if let Ok(other) = self.any_connection().await
+                    && other.address() != address
+                    && let Ok(answer) = ask(other).await
+                {
+                    return Ok(answer);
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            answer = ask(first) => answer,
+            answer = second => answer,
+        }
     }
 
     /// Returns a topic, from the cache if possible. Fails with `UnknownTopic` or the error that the
@@ -229,7 +266,9 @@ impl Cluster {
             if code == ErrorCode::UnknownTopicOrPartition && !auto_create {
                 return Err(ClientError::UnknownTopic { topic: name.to_owned() });
             }
-            Err(ClientError::Refused { subject: format!("topic {name:?}"), code, message: None })
+            let message = (code == ErrorCode::UnknownTopicOrPartition)
+                .then(|| "it does not exist, and the brokers have not created it".to_owned());
+            Err(ClientError::Refused { subject: format!("topic {name:?}"), code, message })
         })
         .await
     }
@@ -285,16 +324,16 @@ impl Cluster {
         Ok(connection)
     }
 
-    /// Returns a connection to any broker: an open one if possible, else the first that succeeds
-    /// among the known brokers, then the bootstrap servers. Starts the next attempt when the
-    /// previous one fails or is slow. Fails with `NoBootstrapServer` if none succeeds, unless
+    /// Returns a connection to any broker: an open one that is not stalled, else the first that
+    /// succeeds among the known brokers, then the bootstrap servers. Starts the next attempt when
+    /// the previous one fails or is slow. Fails with `NoBootstrapServer` if none succeeds, unless
     /// retrying cannot help: an invalid address, a refused login, or a TLS failure on first
     /// contact.
     pub async fn any_connection(&self) -> Result<Connection, ClientError> {
         if let Some(pinned) = &self.inner.pinned {
             return self.preferred_connection(pinned).await;
         }
-        let metadata = self.metadata();
+        let (metadata, mut stalled) = (self.metadata(), HashMap::new());
         for broker in metadata.brokers.values() {
             let slot = self.slots.lock().get(&broker.address()).map(Arc::clone);
             if let Some(slot) = slot
@@ -302,12 +341,19 @@ impl Cluster {
                 && let Some(connection) = &*slot
                 && !connection.is_closed()
             {
-                return Ok(connection.clone());
+                if connection.waited() < STALLED_AFTER {
+                    return Ok(connection.clone());
+                }
+                stalled.insert(broker.address(), connection.clone());
             }
         }
-        let known = metadata.brokers.keys().map(|&broker| self.connection(broker).boxed());
+        let others = metadata.brokers.iter().filter(|(_, it)| !stalled.contains_key(&it.address()));
+        let others: Vec<BrokerId> = others.map(|(broker, _)| *broker).collect();
+        let known = others.into_iter().map(|broker| self.connection(broker).boxed());
+        let slow = stalled.into_values().map(|connection| async { Ok(connection) }.boxed());
         let bootstrap = self.inner.bootstrap.iter().map(|address| self.open(address).boxed());
-        let mut attempts = known.chain(bootstrap);
+        let attempts: Vec<_> = known.chain(slow).chain(bootstrap).collect();
+        let mut attempts = attempts.into_iter();
         let mut under_way = FuturesUnordered::new();
         let mut reason = "none is configured".to_owned();
         let mut tls_failure = None;
@@ -444,6 +490,20 @@ mod tests {
 
     use super::*;
     use ottla_fake_cluster::FakeCluster;
+
+    #[tokio::test]
+    async fn another_broker_answers_in_place_of_one_that_is_frozen() {
+        let fake = FakeCluster::start(2, 1).await;
+        let cluster = Cluster::connect(&[fake.address()], ClusterOptions::default()).await.unwrap();
+        let addresses =
+            Vec::from_iter(cluster.metadata().brokers.values().map(BrokerNode::address));
+        let frozen = cluster.open(&addresses[1]).await.unwrap();
+        let ask = |connection: Connection| {
+            let is_frozen = connection.address() == addresses[1];
+            async move { if is_frozen { std::future::pending().await } else { Ok(connection) } }
+        };
+        assert_eq!(cluster.hedged(frozen, ask).await.unwrap().address(), addresses[0]);
+    }
 
     #[tokio::test]
     async fn a_bootstrap_server_that_hangs_does_not_block_the_others() {

@@ -7,9 +7,9 @@
 //! requests of a connection in order and may delay a JoinGroup for the duration of a rebalance, so
 //! members of the classic protocol must not share a connection.
 
+mod assignors;
 mod classic;
 mod group_metadata;
-mod range;
 mod reconciled;
 
 use std::collections::BTreeMap;
@@ -30,6 +30,7 @@ use ottla_protocol::wire::KafkaString;
 
 use crate::cluster::{Cluster, by_topic};
 
+pub use assignors::Assignor;
 pub use group_metadata::ConsumerGroupMetadata;
 
 /// The last version of OffsetFetch and OffsetCommit with topic names.
@@ -70,6 +71,8 @@ pub struct MembershipOptions {
     pub group: String,
     pub topics: Vec<String>,
     pub protocol: GroupProtocol,
+    /// Those that it offers in the classic protocol, the preferred one first.
+    pub assignors: Vec<Assignor>,
     /// `group.instance.id` of a static member (KIP-345).
     pub instance_id: Option<String>,
     /// In the classic protocol, the group removes a member after this time without a heartbeat.
@@ -85,6 +88,7 @@ impl MembershipOptions {
             group: group.to_owned(),
             topics,
             protocol,
+            assignors: vec![Assignor::Range],
             instance_id: None,
             session_timeout_ms: 45_000,
             rebalance_timeout_ms: 300_000,
@@ -92,8 +96,8 @@ impl MembershipOptions {
     }
 }
 
-/// What the caller must do after a heartbeat.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// What the caller must do after a heartbeat. A later one includes the earlier ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum HeartbeatResult {
     /// Nothing: the assignment is unchanged.
     Steady,
@@ -116,6 +120,8 @@ pub struct Membership {
     assignment: Vec<TopicPartition>,
     /// Whether the next heartbeat must report the owned partitions (consumer protocol).
     tells_owned: bool,
+    /// Whether a response with an assignment may have been lost (consumer protocol).
+    may_have_missed: bool,
     heartbeat_interval_ms: u64,
 }
 
@@ -131,6 +137,7 @@ impl Membership {
             epoch: -1,
             assignment: Vec::new(),
             tells_owned: false,
+            may_have_missed: false,
             heartbeat_interval_ms: 3_000,
         }
     }
@@ -173,7 +180,7 @@ impl Membership {
 
     /// Replaces the connection, after the last one failed or the group coordinator moved.
     pub fn reconnect(&mut self, connection: Connection) {
-        self.connection = connection;
+        (self.connection, self.may_have_missed) = (connection, true);
     }
 
     /// Joins the group. In the classic protocol this waits until all members have joined and the
@@ -192,7 +199,17 @@ impl Membership {
     pub async fn heartbeat(&mut self) -> Result<HeartbeatResult, ClientError> {
         match self.options.protocol {
             GroupProtocol::Classic => self.heartbeat_classic().await,
-            GroupProtocol::Consumer => self.heartbeat_consumer().await,
+            GroupProtocol::Consumer => self.heartbeat_consumer(true).await,
+        }
+    }
+
+    /// A heartbeat of a member that is too busy to act on the result: it confirms no assignment, so
+    /// the group gives none of its partitions away.
+    pub async fn keep_alive(&mut self) -> Result<HeartbeatResult, ClientError> {
+        match self.options.protocol {
+            _ if self.epoch < 0 => Ok(HeartbeatResult::Rejoin),
+            GroupProtocol::Classic => self.heartbeat_classic().await,
+            GroupProtocol::Consumer => self.heartbeat_consumer(false).await,
         }
     }
 

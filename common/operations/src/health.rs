@@ -10,12 +10,13 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use ottla_common::kafka_client::ClientError;
 use ottla_common::types::{BrokerId, TopicPartition};
-use ottla_diagnostics::report::{DirReport, HistoryQuery, HistoryReport};
+use ottla_diagnostics::report::{CoordinatorReport, DirReport, HistoryQuery, HistoryReport};
 use ottla_diagnostics::wire;
 use ottla_protocol::messages::metadata::{MetadataRequest, MetadataResponse};
 use ottla_protocol::metadata_age;
 use tokio::time::timeout;
 
+use super::history;
 use super::status::users_first;
 use ottla_client::admin::{Admin, OngoingReassignment};
 
@@ -37,6 +38,9 @@ pub enum HealthProblem {
     NoController,
     Offline(TopicPartition),
     UnderReplicated { partition: TopicPartition, missing: Vec<BrokerId> },
+    CoordinatorDown { id: u64, address: String },
+    CoordinatorStalled { id: u64, address: String },
+    CoordinatorsUnknown,
 }
 
 impl HealthProblem {
@@ -55,6 +59,9 @@ impl HealthProblem {
             Self::NoController => "no_controller",
             Self::Offline(_) => "offline",
             Self::UnderReplicated { .. } => "under_replicated",
+            Self::CoordinatorDown { .. } => "coordinator_down",
+            Self::CoordinatorStalled { .. } => "coordinator_stalled",
+            Self::CoordinatorsUnknown => "coordinators_unknown",
         }
     }
 }
@@ -89,6 +96,15 @@ impl fmt::Display for HealthProblem {
                 let missing: Vec<String> = missing.iter().map(ToString::to_string).collect();
                 write!(f, "{partition} is not in sync on broker {}", missing.join(", "))
             }
+            Self::CoordinatorDown { id, address } => {
+                write!(f, "coordinator {id} at {address} is down or out of reach")
+            }
+            Self::CoordinatorStalled { id, address } => {
+                write!(f, "coordinator {id} at {address} does not keep up")
+            }
+            Self::CoordinatorsUnknown => f.write_str(
+                "no broker says whether all coordinators work (that takes Describe on the cluster)",
+            ),
         }
     }
 }
@@ -180,6 +196,18 @@ impl HealthReport {
         problems.extend(findings.lacks_controller.then_some(HealthProblem::NoController));
         problems.extend(findings.of_partitions());
         Self { brokers: running, partitions, problems }
+    }
+}
+
+/// What is wrong with the members of the ensemble. The brokers work while a majority does.
+pub async fn coordinator_problems(admin: &Admin) -> Vec<HealthProblem> {
+    let problem = |CoordinatorReport { id, address, failure }| match failure {
+        Some(_) => HealthProblem::CoordinatorDown { id, address },
+        None => HealthProblem::CoordinatorStalled { id, address },
+    };
+    match history::troubled_coordinators(admin.cluster(), ANSWER_TIMEOUT).await {
+        Some(troubled) => troubled.into_iter().map(problem).collect(),
+        None => vec![HealthProblem::CoordinatorsUnknown],
     }
 }
 

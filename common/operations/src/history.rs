@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use ottla_common::kafka_client::ClientError;
 use ottla_common::types::BrokerId;
-use ottla_diagnostics::report::{HistoryQuery, HistoryReport};
+use ottla_diagnostics::report::{CoordinatorReport, HistoryQuery, HistoryReport};
 use ottla_diagnostics::wire;
 use ottla_protocol::messages::describe_cluster::DescribeClusterRequest;
 use ottla_protocol::metadata_age;
@@ -33,6 +33,17 @@ pub(super) async fn ask_all(
         asked.push(within(time_limit, "DescribeCluster", ask(cluster, *broker, &request)));
     }
     metadata.brokers.keys().map(|broker| broker.0).zip(join_all(asked).await).collect()
+}
+
+/// The coordinators that are down or stalled; `None` if no broker says, or not to this client.
+/// Believes the broker that reaches the most members: another may be cut off itself.
+pub(super) async fn troubled_coordinators(
+    cluster: &Cluster,
+    time_limit: Duration,
+) -> Option<Vec<CoordinatorReport>> {
+    let query = HistoryQuery { coordinators: true, replicas_only: true, ..Default::default() };
+    let answers = ask_all(cluster, &query, time_limit).await.into_values();
+    answers.filter_map(|answer| answer.ok()?.history?.coordinators).min_by_key(Vec::len)
 }
 
 async fn ask(

@@ -105,6 +105,11 @@ impl RecordLine<'_> {
     }
 }
 
+/// Whether a spreadsheet takes a cell for a formula, unless a `'` precedes it.
+pub fn is_formula(cell: &str) -> bool {
+    cell.starts_with(['\t', '\r']) || cell.trim_start().starts_with(['=', '+', '-', '@'])
+}
+
 /// A member of an export. A zero byte is valid UTF-8, but begins numbers and schema IDs.
 fn exported(name: &str, bytes: Option<&[u8]>) -> String {
     let Some(bytes) = bytes else { return format!(r#""{name}":null"#) };

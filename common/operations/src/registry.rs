@@ -23,6 +23,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 pub use decoder::{Decoded, Decoder, Editable};
+pub(crate) use decoder::{Shaped, TableKey};
 pub use diff::{DiffLine, diff};
 pub use encoder::Encoder;
 pub use error::RegistryError;

@@ -15,6 +15,7 @@ mod round;
 mod tests;
 
 use std::collections::{HashMap, VecDeque};
+use std::ops::Range;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -82,6 +83,22 @@ pub enum SearchEvent {
     Warning(String),
 }
 
+/// Offsets that a search from the oldest record on was asked for, and cannot read.
+#[derive(Clone, Debug)]
+pub(crate) struct Missed {
+    pub partition: i32,
+    pub offsets: Range<i64>,
+    pub cause: MissCause,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum MissCause {
+    /// It begins at the first of the offsets. The others may hold committed records.
+    OpenTransaction,
+    /// Since the search began.
+    Deleted,
+}
+
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Progress {
     pub hits: u64,
@@ -116,6 +133,7 @@ pub struct Search {
     warnings: Vec<String>,
     /// Whether records were skipped because they could not be read or decoded.
     has_gaps: bool,
+    missed: Vec<Missed>,
 }
 
 impl Search {
@@ -140,6 +158,7 @@ impl Search {
             refreshed_at: Instant::now(),
             warnings: Vec::new(),
             has_gaps: false,
+            missed: Vec::new(),
         };
         search.add_partitions(count);
         if search.lanes.is_empty() && search.options.cursor.is_none() {
@@ -175,6 +194,10 @@ impl Search {
 
     pub fn filter(&self) -> &Filter {
         &self.options.filter
+    }
+
+    pub(crate) fn missed(&self) -> &[Missed] {
+        &self.missed
     }
 
     /// Whether another hit is known without searching further.

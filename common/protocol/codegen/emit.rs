@@ -89,6 +89,11 @@ fn emit_records(out: &mut String, records: &Records) {
         for inner in &message.structs {
             emit_struct::emit_struct(out, &names, inner);
         }
+        let is_printed = records.module.starts_with("consumer_protocol")
+            || message.record_type.is_some() && !records.module.starts_with("remote_");
+        if is_printed {
+            emit_struct::emit_field_trees(out, &names);
+        }
         put(out, &format!("impl {} {{", message.name));
         put(out, &format!("pub const MIN_VERSION: i16 = {};", message.versions.low));
         put(out, &format!("pub const MAX_VERSION: i16 = {};", message.versions.high));

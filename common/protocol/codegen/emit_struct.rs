@@ -25,6 +25,29 @@ pub(crate) fn emit_struct(out: &mut String, names: &Names, inner: &Struct) {
     emit(out, names, &Body { name, fields, doc: &doc, check: "" });
 }
 
+/// Implements `ToFieldTree` for a message and the structs inside.
+pub(crate) fn emit_field_trees(out: &mut String, names: &Names) {
+    let Message { name, fields, structs, .. } = names.message;
+    let inner = structs.iter().map(|inner| (&inner.name, &inner.fields));
+    for (name, fields) in [(name, fields)].into_iter().chain(inner) {
+        put(out, &format!("impl ToFieldTree for {name} {{"));
+        put(out, "fn field_tree(&self, version: i16) -> FieldTree { let fields = [");
+        for field in fields {
+            let mut is_shown = match names.condition(field.versions) {
+                Condition::Always => "true".to_owned(),
+                Condition::Never => continue,
+                Condition::If(condition) => condition,
+            };
+            if field.tag.is_some() {
+                is_shown = format!("({is_shown}) && !({})", names.is_default(field));
+            }
+            let (name, own) = (&field.name, ident(&field.name));
+            put(out, &format!("({is_shown}, {name:?}, &self.{own} as &dyn ToFieldTree),"));
+        }
+        put(out, "]; FieldTree::of_shown(&fields, version) } }");
+    }
+}
+
 struct Body<'a> {
     name: &'a str,
     fields: &'a [Field],

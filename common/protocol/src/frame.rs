@@ -100,7 +100,7 @@ fn checked_length(prefix: [u8; LENGTH_SIZE], max: usize) -> Result<usize, FrameE
     Err(match &prefix {
         // A TLS record header: alert or handshake, then major version 3.
         [0x15 | 0x16, 0x03, _, _] => FrameError::OtherProtocol("TLS"),
-        b"GET " | b"POST" | b"PUT " | b"HEAD" | b"OPTI" | b"PRI " | b"CONN" => {
+        b"GET " | b"POST" | b"PUT " | b"HEAD" | b"OPTI" | b"PRI " | b"CONN" | b"HTTP" => {
             FrameError::OtherProtocol("HTTP")
         }
         _ => FrameError::TooLarge { size, max },

@@ -19,6 +19,7 @@ pub mod compression;
 pub mod crc32c;
 pub mod delivery_time;
 pub mod error_code;
+pub mod field_tree;
 pub mod frame;
 pub mod messages;
 pub mod metadata_age;

@@ -13,6 +13,7 @@ mod prelude {
     pub(super) use bytes::Bytes;
 
     pub(super) use super::{ApiKey, ApiRequest, ApiResponse};
+    pub(super) use crate::field_tree::{FieldTree, ToFieldTree};
     pub(super) use crate::uuid::Uuid;
     pub(super) use crate::wire::{
         Decode, Encode, KafkaString, Reader, Records, UnknownTaggedField, WireError, Writer,

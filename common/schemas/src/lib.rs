@@ -33,7 +33,7 @@ use self::limits::{
     SCHEMA_BYTES_MAX,
 };
 use self::protobuf::Protobuf;
-pub use self::shape::Shape;
+pub use self::shape::{Field, Shape};
 
 /// Whether this build can check payloads against a JSON Schema.
 pub const JSON_PAYLOADS: bool = cfg!(feature = "json-payloads");

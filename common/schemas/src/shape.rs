@@ -4,9 +4,6 @@
 const PARTS_MAX: usize = 10_000;
 const DEPTH_MAX: usize = 32;
 
-/// The digits of a decimal in 128 bits. A wider one is text.
-pub(super) const DECIMAL_DIGITS_MAX: usize = 38;
-
 /// Any value may also be null or missing. The comments say what it is in JSON.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Shape {
@@ -35,53 +32,36 @@ pub enum Shape {
     LocalDateTime,
     List(Box<Shape>),
     Map(Box<Shape>),
-    Record(Vec<(String, Shape)>),
-    /// Values of several types, or of one that contains itself.
+    Record(Vec<Field>),
+    /// Values of any of these.
+    Union(Vec<Shape>),
+    /// Any JSON: the type is open, or contains itself.
     Any,
 }
 
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Field {
+    pub name: String,
+    pub shape: Shape,
+    /// Fields of two versions that share one of these are the same, whatever their names. They are
+    /// made of the record's name and Avro's aliases, or Protobuf's number.
+    pub identities: Vec<String>,
+}
+
+impl Field {
+    /// The field that names the branch in a union of several records.
+    pub const TYPE: &str = "_type";
+
+    /// A field that only its name identifies.
+    pub(super) fn named(name: &str, shape: Shape) -> Field {
+        Field { name: name.to_owned(), shape, identities: Vec::new() }
+    }
+}
+
 impl Shape {
-    /// Widens it so that it also holds the values of `other`.
-    pub fn merge(&mut self, other: Shape) {
-        use Shape::{Any, Decimal, Float, Integer, List, Map, Null, Record, WideInteger};
-        match (&mut *self, other) {
-            (_, Null) | (Float, Integer | WideInteger) | (WideInteger, Integer) => {}
-            (Null, other)
-            | (Integer, other @ WideInteger)
-            | (Integer | WideInteger, other @ Float) => {
-                *self = other;
-            }
-            (Decimal { precision, scale }, Decimal { precision: digits, scale: fraction }) => {
-                let (whole, scale) =
-                    ((*precision - *scale).max(digits - fraction), fraction.max(*scale));
-                *self = Shape::decimal(whole + scale, scale);
-            }
-            (List(own), List(other)) | (Map(own), Map(other)) => own.merge(*other),
-            (Record(fields), Record(others)) => {
-                for (name, other) in others {
-                    match fields.iter_mut().find(|(own, _)| *own == name) {
-                        Some((_, own)) => own.merge(other),
-                        None => fields.push((name, other)),
-                    }
-                }
-            }
-            (own, other) if *own == other => {}
-            _ => *self = Any,
-        }
-    }
-
-    pub(super) fn decimal(precision: usize, scale: usize) -> Shape {
-        match precision <= DECIMAL_DIGITS_MAX {
-            true => Shape::Decimal { precision, scale },
-            false => Shape::Text,
-        }
-    }
-
-    pub(super) fn of_all(shapes: impl Iterator<Item = Shape>) -> Shape {
-        shapes.fold(Shape::Null, |mut all, shape| {
-            all.merge(shape);
-            all
-        })
+    pub(super) fn union(shapes: impl Iterator<Item = Shape>) -> Shape {
+        let mut shapes: Vec<Shape> = shapes.filter(|shape| *shape != Shape::Null).collect();
+        if shapes.len() > 1 { Shape::Union(shapes) } else { shapes.pop().unwrap_or_default() }
     }
 }
 
@@ -111,17 +91,28 @@ mod tests {
     use crate::Format;
     use crate::tests::{quote, schema};
 
-    fn record<const N: usize>(fields: [(&str, Shape); N]) -> Shape {
-        Record(fields.map(|(name, shape)| (name.to_owned(), shape)).to_vec())
+    fn fields(shape: Shape) -> Vec<(String, Shape)> {
+        let Record(fields) = shape else { panic!("{shape:?} is no record") };
+        fields.into_iter().map(|field| (field.name, field.shape)).collect()
+    }
+
+    fn named<const N: usize>(fields: [(&str, Shape); N]) -> Vec<(String, Shape)> {
+        fields.map(|(name, shape)| (name.to_owned(), shape)).to_vec()
     }
 
     #[test]
-    fn versions_of_a_record_have_all_fields_in_their_widest_types() {
-        let money = |precision, scale| Decimal { precision, scale };
-        let mut shape = record([("a", Integer), ("b", money(6, 2)), ("c", Text), ("d", Null)]);
-        shape.merge(record([("e", Date), ("c", Integer), ("b", money(5, 3)), ("a", Float)]));
-        let merged = [("a", Float), ("b", money(7, 3)), ("c", Any), ("d", Null), ("e", Date)];
-        assert_eq!(shape, record(merged));
+    fn a_union_of_several_records_names_its_branch() {
+        let text = "['null',{'type':'record','name':'a.Closed','fields':[]},
+            {'type':'record','name':'Paid','fields':[{'name':'id','type':['null','long']}]}]";
+        let avro = schema(Format::Avro, &quote(text));
+        let Union(branches) = avro.shape(&[]) else { panic!("no union") };
+        let branches: Vec<_> = branches.into_iter().map(fields).collect();
+        assert_eq!(branches, [named([("_type", Text)]), named([("id", Integer), ("_type", Text)])]);
+        for (payload, json) in
+            [(&[2][..], "{'_type':'a.Closed'}"), (&[4, 2, 14], "{'id':7,'_type':'Paid'}")]
+        {
+            assert_eq!(avro.decode_shaped(&[], payload).unwrap(), quote(json));
+        }
     }
 
     #[test]
@@ -134,7 +125,7 @@ mod tests {
             {'name':'sum','type':{'type':'bytes','logicalType':'decimal','precision':20,'scale':2}},
             {'name':'raw','type':'bytes'}, {'name':'next','type':['null','R']}]}";
         let avro = schema(Format::Avro, &quote(text));
-        let fields = [
+        let expected = [
             ("at", Instant),
             ("day", Date),
             ("time", Time),
@@ -143,7 +134,7 @@ mod tests {
             ("raw", Bytes),
             ("next", Any),
         ];
-        assert_eq!(avro.shape(&[]), record(fields));
+        assert_eq!(fields(avro.shape(&[])), named(expected));
         let json = "{'at':-1,'day':1,'time':61000000,'end':9223372036854775807,
             'sum':123456789012345678.91,'raw':'a ','next':null}";
         let payload = avro.encode(&[], &quote(json)).unwrap();
@@ -159,11 +150,11 @@ mod tests {
             message B { uint64 n = 1; repeated string s = 2; map<int32, B> m = 3;
                 google.protobuf.Timestamp at = 4; }";
         let (list, map) = (List(Box::new(Text)), Map(Box::new(Any)));
-        let fields = [("n", WideInteger), ("s", list.clone()), ("m", map), ("at", Instant)];
-        assert_eq!(schema(Format::Protobuf, text).shape(&[1]), record(fields));
+        let expected = [("n", WideInteger), ("s", list.clone()), ("m", map), ("at", Instant)];
+        assert_eq!(fields(schema(Format::Protobuf, text).shape(&[1])), named(expected));
         let text = "{'type':'object','properties':{'n':{'type':['null','integer']},
             's':{'type':'array','items':{'type':'string'}}}}";
         let shape = schema(Format::Json, &quote(text)).shape(&[]);
-        assert_eq!(shape, record([("n", Integer), ("s", list)]));
+        assert_eq!(fields(shape), named([("n", Integer), ("s", list)]));
     }
 }

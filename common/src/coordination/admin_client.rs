@@ -29,8 +29,13 @@ pub enum AdminError {
     Codec(#[from] CodecError),
     #[error("the member did not respond in time")]
     TimedOut,
-    #[error("the member closed the connection; it may run an older version")]
+    #[error("the member closed the connection")]
     HungUp,
+    #[error(
+        "it closed the connection as a broker does, whose address belongs in --bootstrap-server; \
+         a coordinator that refuses a client logs why"
+    )]
+    NotGreeted,
     /// The response does not match the request.
     #[error("the response does not match the request")]
     WrongAnswer,
@@ -85,7 +90,10 @@ impl AdminClient {
         };
         encode_frame(&hello, FRAME_SIZE_MAX, &mut bytes)?;
         self.send(&bytes).await?;
-        let answer: ServerHello = self.receive().await?;
+        let answer: ServerHello = self.receive().await.map_err(|error| match error {
+            AdminError::HungUp => AdminError::NotGreeted,
+            other => other,
+        })?;
         answer.session?;
         self.member_id = answer.member_id;
         Ok(())

@@ -167,6 +167,11 @@ impl Connection {
         &self.inner.shared.address
     }
 
+    /// How long its oldest unanswered request has waited. A new one would wait behind that.
+    pub fn waited(&self) -> Duration {
+        self.inner.shared.waited()
+    }
+
     pub fn is_closed(&self) -> bool {
         self.inner.shared.is_closed()
     }

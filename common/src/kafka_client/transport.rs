@@ -2,13 +2,13 @@
 //! share.
 
 use std::collections::VecDeque;
-use std::io::IoSlice;
+use std::io::{ErrorKind, IoSlice};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use futures_util::StreamExt;
-use ottla_protocol::frame::{EncodedFrame, FrameCodec};
+use ottla_protocol::frame::{EncodedFrame, FrameCodec, FrameError};
 use ottla_protocol::wire::Segment;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
@@ -23,6 +23,8 @@ use crate::tasks;
 
 /// The maximum number of bytes that the writer collects for one write.
 const WRITE_BYTES: usize = 1 << 20;
+
+const CLOSED: &str = "the broker closed the connection";
 
 /// A request that waits for its response.
 pub(super) struct InFlight {
@@ -152,6 +154,12 @@ impl Shared {
         ClientError::Disconnected { address: self.address.clone(), api, reason }
     }
 
+    /// How long the oldest request in flight has waited.
+    pub(super) fn waited(&self) -> Duration {
+        let left = self.deadline().map(|it| it.saturating_duration_since(Instant::now()));
+        left.map_or(Duration::ZERO, |left| self.request_timeout.saturating_sub(left))
+    }
+
     /// The deadline of the oldest request in flight.
     fn deadline(&self) -> Option<Instant> {
         self.state.lock().in_flight.front().map(|request| request.deadline)
@@ -208,8 +216,12 @@ where
                         Ok(()) => continue,
                         Err(reason) => reason.to_owned(),
                     },
+                    // TLS reports a connection that ends without its farewell as an error.
+                    Some(Err(FrameError::Io(error))) if error.kind() == ErrorKind::UnexpectedEof => {
+                        CLOSED.to_owned()
+                    }
                     Some(Err(error)) => error.to_string(),
-                    None => "the broker closed the connection".to_owned(),
+                    None => CLOSED.to_owned(),
                 };
                 return shared.fail(&reason);
             }

@@ -26,7 +26,8 @@ pub(crate) mod quotas;
 mod roles;
 mod schemas;
 pub(crate) mod secure;
-pub(crate) mod tokens;
+pub(crate) mod slips;
+mod tokens;
 pub(crate) mod top;
 pub(crate) mod topics;
 pub(crate) mod transactions;
@@ -157,7 +158,9 @@ fn definition() -> clap::Command {
 
 /// Parses the command line. Exits after printing the help, or a mistake.
 pub(crate) fn parse(line: Vec<OsString>) -> Arguments {
-    let mut matches = definition().get_matches_from(topics::with_short_config(line));
+    let line = slips::with_comment_hidden(topics::with_short_config(line));
+    let matches = definition().try_get_matches_from(&line);
+    let mut matches = matches.unwrap_or_else(|it| slips::explain(it, definition(), &line).exit());
     let parsed = Arguments::from_arg_matches_mut(&mut matches);
     parsed.unwrap_or_else(|error| error.format(&mut definition()).exit())
 }

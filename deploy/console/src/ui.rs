@@ -129,17 +129,20 @@ pub(crate) fn copy_button(label: &str, copied: &str) -> Markup {
     }
 }
 
+/// A line must not break after the dashes of a flag.
+pub(crate) fn with_flags(text: &str) -> Markup {
+    html! {
+        @for word in text.split_inclusive(' ') {
+            @if word.starts_with("--") && word.len() <= 32 { span.unbroken { (word) } }
+            @else { (word) }
+        }
+    }
+}
+
 pub(crate) fn command(line: &str) -> Markup {
-    let shown = printable(line);
     html! {
         div.command {
-            code {
-                // A line must not break after the dashes of a flag.
-                @for word in shown.split_inclusive(' ') {
-                    @if word.starts_with("--") && word.len() <= 32 { span { (word) } }
-                    @else { (word) }
-                }
-            }
+            code { (with_flags(&printable(line))) }
             (copy_button("Copy the command", line))
         }
     }

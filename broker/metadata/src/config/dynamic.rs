@@ -236,7 +236,7 @@ fn change_list(base: &str, items: &str, op: AlterOp) -> String {
 pub fn check_topic(topic: &Overrides, layers: &BrokerLayers<'_>) -> Result<(), Refusal> {
     for (name, text) in topic {
         let Some(key) = keys::topic_key(name) else {
-            return Err(Refusal::InvalidConfig(format!("Unknown topic config name: {name}")));
+            return Err(Refusal::InvalidConfig(keys::unknown("topic", name, keys::topic_keys())));
         };
         key.parse(text).map_err(Refusal::InvalidConfig)?;
     }
@@ -270,7 +270,11 @@ fn check_broker(scope: BrokerScope, settings: &Overrides) -> Result<(), Refusal>
             continue;
         }
         let Some(key) = keys::broker_key(name) else {
-            return Err(Refusal::InvalidRequest(format!("Unknown broker config name: {name}")));
+            return Err(Refusal::InvalidRequest(keys::unknown(
+                "broker",
+                name,
+                keys::broker_keys(),
+            )));
         };
         match key.update {
             Update::ReadOnly => read_only.push(name),

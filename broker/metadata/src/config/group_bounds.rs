@@ -64,7 +64,8 @@ pub(super) fn check_group(group: &Overrides, layers: &BrokerLayers<'_>) -> Resul
 }
 
 fn check_value(name: &str, text: &str, layers: &BrokerLayers<'_>) -> Result<(), String> {
-    let key = keys::group_key(name).ok_or_else(|| format!("Unknown group config name: {name}"))?;
+    let key =
+        keys::group_key(name).ok_or_else(|| keys::unknown("group", name, keys::group_keys()))?;
     let value = match key.parse(text) {
         Ok(Value::Integer(value)) => value,
         Ok(Value::List(tags)) if name == TAGS && !text.trim().is_empty() => {

@@ -221,6 +221,16 @@ pub(crate) fn topic_key(name: &str) -> Option<&'static ConfigKey> {
     topic_keys().find(|key| key.name == name)
 }
 
+/// Kafka's refusal of a name that is not among `known`, with the one that was probably meant.
+pub(crate) fn unknown(
+    of: &str,
+    name: &str,
+    known: impl Iterator<Item = &'static ConfigKey>,
+) -> String {
+    let hint = ottla_common::text::did_you_mean(name, known.map(|key| key.name));
+    format!("Unknown {of} config name: {name}{}", hint.unwrap_or_default())
+}
+
 pub(crate) fn group_keys() -> impl Iterator<Item = &'static ConfigKey> {
     [group::GROUP, group::GROUP_INTERNAL, group::GROUP_OWN].into_iter().flatten()
 }

@@ -50,7 +50,7 @@ impl Cluster {
         } else {
             request.key = key.into();
         }
-        let mut response = connection.send(&request).await?;
+        let mut response = self.send_hedged(connection, &request).await?;
         let (node_id, code, message) = match response.coordinators.pop() {
             Some(found) => (found.node_id, found.error_code, found.error_message),
             None => (response.node_id, response.error_code, response.error_message),

@@ -1,7 +1,7 @@
 //! The classic protocol: all members join, the leader computes the assignment, and each member
 //! fetches its own.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -11,7 +11,6 @@ use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::ApiKey;
 use ottla_protocol::messages::heartbeat::HeartbeatRequest;
 use ottla_protocol::messages::join_group::request::JoinGroupRequestProtocol;
-use ottla_protocol::messages::join_group::response::JoinGroupResponseMember;
 use ottla_protocol::messages::join_group::{JoinGroupRequest, JoinGroupResponse};
 use ottla_protocol::messages::leave_group::LeaveGroupRequest;
 use ottla_protocol::messages::leave_group::request::MemberIdentity;
@@ -23,14 +22,17 @@ use ottla_protocol::messages::sync_group::SyncGroupRequest;
 use ottla_protocol::messages::sync_group::request::SyncGroupRequestAssignment;
 use ottla_protocol::wire::{Decode, Encode, KafkaString, Reader, WireError};
 
-use super::range::{self, Assignments};
+use super::assignors::{Assignor, Subscriber};
 use super::{HeartbeatResult, Membership};
-use crate::cluster::TopicMetadata;
+use crate::cluster::{TopicMetadata, by_topic};
 
 /// The protocol type of consumer groups.
 const PROTOCOL_TYPE: KafkaString = KafkaString::from_static("consumer");
-/// The only offered assignor, which every client supports.
-const ASSIGNOR: KafkaString = KafkaString::from_static("range");
+
+/// The first with owned partitions. Without that list, a cooperative leader of librdkafka crashes.
+const SUBSCRIPTION_VERSION: i16 = 1;
+/// The lengths of its name and of its list of partitions.
+const OWNED_TOPIC_BYTES_MIN: usize = 6;
 
 impl Membership {
     /// Joins, and repeats that while other members join or leave in the meantime.
@@ -65,9 +67,14 @@ impl Membership {
             topics: self.options.topics.iter().map(|topic| topic.as_str().into()).collect(),
             ..subscription::ConsumerProtocolSubscription::default()
         };
-        // Version 0, preceded by that version number.
-        let metadata = subscription.to_prefixed_bytes(0, 0);
+        let metadata = subscription.to_prefixed_bytes(SUBSCRIPTION_VERSION, SUBSCRIPTION_VERSION);
         let metadata = metadata.map_err(|error| self.wire_error(ApiKey::JoinGroup, error))?;
+        // It has given up all partitions before it joins, which suits every assignor.
+        let protocols = self.options.assignors.iter().map(|assignor| JoinGroupRequestProtocol {
+            name: assignor.name().into(),
+            metadata: metadata.clone(),
+            ..JoinGroupRequestProtocol::default()
+        });
         let request = JoinGroupRequest {
             group_id: self.group(),
             session_timeout_ms: self.options.session_timeout_ms,
@@ -75,11 +82,7 @@ impl Membership {
             member_id: self.id.clone(),
             group_instance_id: self.instance_id(),
             protocol_type: PROTOCOL_TYPE,
-            protocols: vec![JoinGroupRequestProtocol {
-                name: ASSIGNOR,
-                metadata,
-                ..JoinGroupRequestProtocol::default()
-            }],
+            protocols: protocols.collect(),
             ..JoinGroupRequest::default()
         };
         self.connection.send(&request).await
@@ -89,7 +92,7 @@ impl Membership {
     /// already rebalancing again.
     async fn sync_group(&mut self, joined: &JoinGroupResponse) -> Result<bool, ClientError> {
         let is_leader = joined.leader == self.id && !joined.skip_assignment;
-        let assignments = if is_leader { self.assign(&joined.members).await? } else { Vec::new() };
+        let assignments = if is_leader { self.assign(joined).await? } else { Vec::new() };
         let request = SyncGroupRequest {
             group_id: self.group(),
             generation_id: self.epoch,
@@ -118,23 +121,35 @@ impl Membership {
     /// The leader's part: computes the assignment of each member.
     async fn assign(
         &self,
-        members: &[JoinGroupResponseMember],
+        joined: &JoinGroupResponse,
     ) -> Result<Vec<SyncGroupRequestAssignment>, ClientError> {
-        let mut subscriptions = BTreeMap::new();
-        let mut counts = BTreeMap::new();
-        for member in members {
-            let topics = subscribed_topics(member.metadata.clone());
-            let topics = topics.map_err(|error| self.wire_error(ApiKey::JoinGroup, error))?;
-            for topic in &topics {
+        // The group has chosen one that this member offers.
+        let chosen = joined.protocol_name.as_deref().and_then(Assignor::named);
+        let assignor = chosen.unwrap_or(Assignor::Range);
+        let mut members: Vec<_> = joined.members.iter().collect();
+        members.sort_by_key(|member| member.member_id.as_str());
+        let (mut subscribers, mut counts) = (Vec::new(), BTreeMap::new());
+        for member in &members {
+            let subscriber = read_subscriber(member.metadata.clone(), assignor);
+            let subscriber = subscriber.map_err(|it| self.wire_error(ApiKey::JoinGroup, it))?;
+            for topic in &subscriber.topics {
                 if !counts.contains_key(topic) {
                     let count = partitions_to_assign(self.cluster.topic(topic).await)?;
                     counts.insert(topic.clone(), count);
                 }
             }
-            subscriptions.insert(member.member_id.to_string(), topics);
+            subscribers.push(subscriber);
         }
-        let assigned = write_assignments(range::assign(&subscriptions, &counts));
-        assigned.map_err(|error| self.wire_error(ApiKey::SyncGroup, error))
+        let assigned = members.iter().zip(assignor.assign(&subscribers, &counts));
+        let assigned = assigned.map(|(member, partitions)| {
+            let assignment = write_assignment(&partitions);
+            Ok(SyncGroupRequestAssignment {
+                member_id: member.member_id.clone(),
+                assignment: assignment.map_err(|it| self.wire_error(ApiKey::SyncGroup, it))?,
+                ..SyncGroupRequestAssignment::default()
+            })
+        });
+        assigned.collect()
     }
 
     pub(super) async fn heartbeat_classic(&mut self) -> Result<HeartbeatResult, ClientError> {
@@ -198,12 +213,23 @@ fn partitions_to_assign(
     }
 }
 
-fn subscribed_topics(metadata: Bytes) -> Result<Vec<String>, WireError> {
+fn read_subscriber(metadata: Bytes, assignor: Assignor) -> Result<Subscriber, WireError> {
     let mut reader = Reader::new(metadata);
     // Newer versions only append fields, so they can be read as the newest known one.
     let version = reader.i16()?.min(subscription::ConsumerProtocolSubscription::MAX_VERSION);
     let subscription = subscription::ConsumerProtocolSubscription::decode(&mut reader, version)?;
-    Ok(subscription.topics.iter().map(ToString::to_string).collect())
+    let (mut owned, mut generation) = (subscription.owned_partitions, subscription.generation_id);
+    if assignor == Assignor::Sticky {
+        // Its members have given up their partitions, and list them in their user data.
+        let mut reader = Reader::new(subscription.user_data.unwrap_or_default());
+        owned = reader.array(false, OWNED_TOPIC_BYTES_MIN, 1).unwrap_or_default();
+        generation = reader.i32().unwrap_or(-1);
+    }
+    let owned = owned.iter().flat_map(|topic| {
+        topic.partitions.iter().map(|number| TopicPartition::new(topic.topic.as_str(), *number))
+    });
+    let topics = subscription.topics.iter().map(ToString::to_string).collect();
+    Ok(Subscriber { topics, owned: owned.collect(), generation })
 }
 
 /// Empty if the leader assigned nothing to the member.
@@ -222,22 +248,12 @@ fn read_assignment(bytes: Bytes) -> Result<Vec<TopicPartition>, WireError> {
     Ok(partitions.collect())
 }
 
-fn write_assignments(assigned: Assignments) -> Result<Vec<SyncGroupRequestAssignment>, WireError> {
-    let of_member = |(member, topics): (String, BTreeMap<String, Vec<i32>>)| {
-        let topics = topics.into_iter();
-        let assigned_partitions = topics
-            .map(|(topic, partitions)| AssignedTopic { topic: topic.as_str().into(), partitions });
-        let value = ConsumerProtocolAssignment {
-            assigned_partitions: assigned_partitions.collect(),
-            ..ConsumerProtocolAssignment::default()
-        };
-        Ok(SyncGroupRequestAssignment {
-            member_id: member.as_str().into(),
-            assignment: value.to_prefixed_bytes(0, 0)?,
-            ..SyncGroupRequestAssignment::default()
-        })
-    };
-    assigned.into_iter().map(of_member).collect()
+fn write_assignment(partitions: &BTreeSet<TopicPartition>) -> Result<Bytes, WireError> {
+    let topics = by_topic(partitions.iter().map(|name| (name, name.partition)));
+    let topics =
+        topics.map(|(topic, partitions)| AssignedTopic { topic: topic.into(), partitions });
+    let assigned_partitions = topics.collect();
+    ConsumerProtocolAssignment { assigned_partitions, ..Default::default() }.to_prefixed_bytes(0, 0)
 }
 
 #[cfg(test)]
@@ -256,9 +272,8 @@ mod tests {
 
     #[test]
     fn a_member_decodes_the_leaders_assignment() {
-        let topics = BTreeMap::from([("t".to_owned(), vec![3, 4]), ("u".to_owned(), vec![0])]);
-        let written = write_assignments(BTreeMap::from([("member".to_owned(), topics)])).unwrap();
-        let read = read_assignment(written[0].assignment.clone()).unwrap();
+        let names = [("t", 3), ("t", 4), ("u", 0)].map(|it| TopicPartition::new(it.0, it.1));
+        let read = read_assignment(write_assignment(&names.into()).unwrap()).unwrap();
         let names: Vec<String> = read.iter().map(ToString::to_string).collect();
         assert_eq!(names, ["t-3", "t-4", "u-0"]);
         assert_eq!(read_assignment(Bytes::new()), Ok(Vec::new()));

@@ -29,14 +29,7 @@ impl Membership {
             })?;
             self.id = id.to_string().as_str().into();
         }
-        let topics = self.options.topics.iter().map(|topic| topic.as_str().into());
-        let request = ConsumerGroupHeartbeatRequest {
-            instance_id: self.instance_id(),
-            rebalance_timeout_ms: self.options.rebalance_timeout_ms,
-            subscribed_topic_names: Some(topics.collect()),
-            topic_partitions: Some(Vec::new()),
-            ..self.request(JOIN_EPOCH)
-        };
+        let request = self.full_request(JOIN_EPOCH, Vec::new());
         let answer = self.connection.send(&request).await?;
         let code = ErrorCode::from_code(answer.error_code);
         self.check("ConsumerGroupHeartbeat", code, answer.error_message.as_ref())?;
@@ -44,9 +37,14 @@ impl Membership {
         Ok(())
     }
 
-    pub(super) async fn heartbeat_consumer(&mut self) -> Result<HeartbeatResult, ClientError> {
+    pub(super) async fn heartbeat_consumer(
+        &mut self,
+        confirms: bool,
+    ) -> Result<HeartbeatResult, ClientError> {
         let mut request = self.request(self.epoch);
-        if self.tells_owned {
+        if confirms && self.may_have_missed {
+            request = self.full_request(self.epoch, self.owned().await?);
+        } else if confirms && self.tells_owned {
             request.topic_partitions = Some(self.owned().await?);
         }
         let answer = self.connection.send(&request).await?;
@@ -59,7 +57,9 @@ impl Membership {
                 self.check("ConsumerGroupHeartbeat", code, answer.error_message.as_ref())?;
             }
         }
-        self.tells_owned = false;
+        if confirms {
+            (self.tells_owned, self.may_have_missed) = (false, false);
+        }
         self.take(answer).await
     }
 
@@ -81,6 +81,22 @@ impl Membership {
             member_id: self.id.clone(),
             member_epoch: epoch,
             ..ConsumerGroupHeartbeatRequest::default()
+        }
+    }
+
+    /// The broker answers it with the whole assignment.
+    fn full_request(
+        &self,
+        epoch: i32,
+        owned: Vec<TopicPartitions>,
+    ) -> ConsumerGroupHeartbeatRequest {
+        let topics = self.options.topics.iter().map(|topic| topic.as_str().into());
+        ConsumerGroupHeartbeatRequest {
+            instance_id: self.instance_id(),
+            rebalance_timeout_ms: self.options.rebalance_timeout_ms,
+            subscribed_topic_names: Some(topics.collect()),
+            topic_partitions: Some(owned),
+            ..self.request(epoch)
         }
     }
 

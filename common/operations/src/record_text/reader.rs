@@ -8,10 +8,14 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use ottla_client::producer::ProducerRecord;
 use ottla_protocol::records::RecordHeader;
+use ottla_schemas::Json;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer};
+use serde_json::Value;
 
 const AS_VALUES: &str = "; without --json, or with --input-format lines, each line is a value";
+const HEADER_FORMS: &str = "headers must be like {\"source\": \"web\"} or [{\"key\": \"source\", \
+                            \"value\": \"web\"}]";
 const OLD_EXPORT: &str = "timestamp is called timestamp_ms; an export without that lacks the bytes \
                           of decoded records, so export them again";
 
@@ -27,7 +31,7 @@ enum Shown {
 }
 
 #[derive(Debug, Default, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, expecting = "an object")]
 struct Fields {
     #[serde(default, deserialize_with = "present")]
     key: Option<Shown>,
@@ -42,17 +46,16 @@ struct Fields {
     key_bytes_base64: Option<String>,
     value_bytes_base64: Option<String>,
     #[serde(default)]
-    headers: Headers,
-    partition: Option<i32>,
+    headers: Value,
+    partition: Option<Value>,
     #[serde(alias = "ts")]
-    timestamp_ms: Option<i64>,
+    timestamp_ms: Option<Value>,
     /// The same in the console's exports.
-    timestamp: Option<i64>,
+    timestamp: Option<IgnoredAny>,
     /// The source of the record. The destination is the topic on the command line.
     #[serde(rename = "topic")]
     _topic: Option<IgnoredAny>,
-    #[serde(rename = "offset")]
-    _offset: Option<IgnoredAny>,
+    offset: Option<IgnoredAny>,
     #[serde(rename = "delivery_count")]
     _delivery_count: Option<IgnoredAny>,
     #[serde(rename = "tstype")]
@@ -66,20 +69,6 @@ struct Fields {
     value_json: Option<IgnoredAny>,
     #[serde(rename = "value_schema_id")]
     _value_schema_id: Option<IgnoredAny>,
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(untagged)]
-enum Headers {
-    Named(Vec<Header>),
-    /// kcat's form: names and values in turn.
-    Flat(Vec<Option<String>>),
-}
-
-impl Default for Headers {
-    fn default() -> Self {
-        Self::Named(Vec::new())
-    }
 }
 
 #[derive(Debug, Deserialize)]
@@ -157,6 +146,8 @@ pub struct JsonRecord {
     timestamp_ms: Option<i64>,
     /// Whether the line has a decoded part, which somebody may have edited in vain.
     pub has_decoded: bool,
+    /// Whether it has an offset, so that it was read from a topic and is exact.
+    pub is_copy: bool,
 }
 
 impl JsonRecord {
@@ -177,10 +168,11 @@ impl JsonRecord {
         Ok(Self {
             key: part_of("key", fields.key, fields.key_base64, fields.key_bytes_base64)?.flatten(),
             value,
-            headers: headers_of(fields.headers)?,
-            partition: fields.partition,
-            timestamp_ms: fields.timestamp_ms,
+            headers: headers_of(fields.headers, line)?,
+            partition: whole("partition", fields.partition)?,
+            timestamp_ms: whole("timestamp_ms", fields.timestamp_ms)?,
             has_decoded,
+            is_copy: fields.offset.is_some(),
         })
     }
 
@@ -202,10 +194,23 @@ impl JsonRecord {
     }
 }
 
-fn headers_of(headers: Headers) -> Result<Vec<RecordHeader>, String> {
+/// Also from `2.0` and `"2"`, as tables export numbers.
+fn whole<T: TryFrom<i64>>(name: &str, value: Option<Value>) -> Result<Option<T>, String> {
+    let Some(value) = value else { return Ok(None) };
+    let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+    let number = text.strip_suffix(".0").unwrap_or(&text).parse::<i64>().ok();
+    let number = number.and_then(|number| T::try_from(number).ok());
+    number.map(Some).ok_or_else(|| format!("{name} must be a whole number in range, not {value}"))
+}
+
+fn headers_of(headers: Value, line: &[u8]) -> Result<Vec<RecordHeader>, String> {
     match headers {
-        Headers::Named(headers) => {
+        Value::Null => Ok(Vec::new()),
+        Value::Object(_) => named_headers(line).ok_or_else(|| HEADER_FORMS.to_owned()),
+        Value::Array(headers) if headers.iter().all(Value::is_object) => {
             let each = headers.into_iter().map(|header| {
+                let header =
+                    Header::deserialize(header).map_err(|it| format!("{HEADER_FORMS}: {it}"))?;
                 let key = bytes_of("key", header.key, header.key_base64)?.flatten();
                 let key = key.ok_or("a header has no key")?;
                 let value = bytes_of("value", header.value, header.value_base64)?.flatten();
@@ -213,17 +218,35 @@ fn headers_of(headers: Headers) -> Result<Vec<RecordHeader>, String> {
             });
             each.collect()
         }
-        Headers::Flat(texts) => {
+        // kcat's form.
+        Value::Array(texts) => {
             let pairs = texts.chunks(2).map(|pair| match pair {
-                [Some(key), value] => Ok(RecordHeader {
-                    key: Bytes::from(key.clone()),
-                    value: value.clone().map(Bytes::from),
-                }),
-                _ => Err("headers must be names and values in turn".to_owned()),
+                [Value::String(key), value @ (Value::String(_) | Value::Null)] => {
+                    Ok(RecordHeader {
+                        key: Bytes::from(key.clone()),
+                        value: value.as_str().map(|text| text.to_owned().into()),
+                    })
+                }
+                _ => Err(format!("{HEADER_FORMS}, or names and values in turn")),
             });
             pairs.collect()
         }
+        _ => Err(HEADER_FORMS.to_owned()),
     }
+}
+
+/// Parses the line again, since [`Value`] keeps neither the order of names nor the text of numbers.
+fn named_headers(line: &[u8]) -> Option<Vec<RecordHeader>> {
+    let record = Json::parse(str::from_utf8(line).ok()?).ok()?;
+    let header = |(name, value): &(String, Json)| {
+        let value = match value {
+            Json::Array(_) | Json::Object(_) => return None,
+            Json::Null => None,
+            other => Some(other.as_str().map_or_else(|| other.to_string(), str::to_owned).into()),
+        };
+        Some(RecordHeader { key: name.clone().into(), value })
+    };
+    record.get("headers")?.as_object()?.iter().map(header).collect()
 }
 
 #[cfg(test)]
@@ -277,5 +300,23 @@ mod tests {
         assert!(error(r#"{"timestamp":1,"value":"decoded"}"#).contains("export them again"));
         assert!(error("[").ends_with("(column 1); expected one JSON object per line"));
         assert!(error(r#"{"value":"a","headers":["odd"]}"#).contains("in turn"));
+        for headers in [r#""a=b""#, r#"{"a":[]}"#, r#"[{"name":"a"}]"#] {
+            let error = error(&format!(r#"{{"value":"a","headers":{headers}}}"#));
+            assert!(error.starts_with(HEADER_FORMS), "{error}");
+        }
+        assert!(error(r#"{"value":"a","partition":0.5}"#).starts_with("partition must be a whole"));
+        assert!(error("7").contains("expected an object"));
+    }
+
+    #[test]
+    fn what_people_and_spreadsheets_write_is_read() {
+        let line =
+            br#"{"value":"v","headers":{"z":"web","a":1.10,"n":null},"partition":2.0,"ts":"7"}"#;
+        let parsed = JsonRecord::parse(line).unwrap();
+        let none = RecordHeader { key: "n".into(), value: None };
+        let headers = [RecordHeader::new("z", "web"), RecordHeader::new("a", "1.10"), none];
+        assert_eq!(parsed.headers, headers);
+        assert_eq!((parsed.partition, parsed.timestamp_ms), (Some(2), Some(7)));
+        assert_eq!(JsonRecord::parse(br#"{"value":"v","headers":null}"#).unwrap().headers, []);
     }
 }

@@ -51,6 +51,15 @@ pub(crate) struct Shaped {
     pub schema: ottla_schemas::Schema,
     /// The schema's ID, and the path of a Protobuf message.
     pub kind: (SchemaId, Vec<u32>),
+    /// In its subject, if the registry tells.
+    pub version: Option<i32>,
+}
+
+/// A key for a table.
+pub(crate) struct TableKey {
+    pub json: String,
+    /// Whether its eight bytes may as well be a long. Only the other keys of its topic can tell.
+    pub may_be_long: bool,
 }
 
 /// Clones share the cache, which holds what the client's login may read.
@@ -174,6 +183,18 @@ impl Decoder {
         Some(self.read(topic, Part::Value, header, bytes).await?.and_then(Read::shaped))
     }
 
+    pub(crate) async fn table_key(
+        &self,
+        topic: &str,
+        record: &Record,
+    ) -> Option<Result<TableKey, String>> {
+        let (header, bytes) = framing_of(record, Part::Key)?;
+        let read = self.read_framed(topic, Part::Key, header, bytes).await?;
+        let may_be_long = read.as_ref().is_ok_and(|read| read.may_be_long);
+        let key = read.and_then(|read| Ok(TableKey { json: read.decoded()?.json, may_be_long }));
+        Some(key).filter(|key| key.is_ok() || !may_be_long)
+    }
+
     /// Eight bytes with another topic's schema count as a long: in a key, and in a value that the
     /// schema does not fit.
     async fn read<'a>(
@@ -263,7 +284,8 @@ impl Read<'_> {
         let schema = self.resolved.schema.clone();
         let json = schema.decode_shaped(&self.frame.path, self.frame.payload);
         let json = json.map_err(|error| format!("schema {}: {error}", self.id))?;
-        Ok(Shaped { json, schema, kind: (self.id, self.frame.path) })
+        let version = self.resolved.holder.as_ref().map(|holder| holder.version);
+        Ok(Shaped { json, schema, kind: (self.id, self.frame.path), version })
     }
 
     fn editable(&self) -> Result<Editable, String> {

@@ -13,7 +13,8 @@ use ottla_protocol::records::Record;
 use ottla_search::fetch_fields::Searched;
 use tokio::time::Instant;
 
-use super::Order;
+use super::locate::Located;
+use super::{MissCause, Missed, Order};
 
 /// About a page of records.
 const FIRST_WINDOW_MAX: usize = 200;
@@ -59,6 +60,7 @@ pub(super) struct Lane {
     left: Range<i64>,
     /// The last known end of the partition; `None` until `left` is cut to what exists.
     end: Option<i64>,
+    has_lost_place: bool,
     searched: u64,
     /// Oldest first. While there is a window they are its hits, and not released yet.
     hits: VecDeque<Record>,
@@ -82,6 +84,7 @@ impl Lane {
             capacity,
             left,
             end: None,
+            has_lost_place: false,
             searched: 0,
             hits: VecDeque::new(),
             held_bytes: 0,
@@ -96,6 +99,18 @@ impl Lane {
 
     pub(super) fn is_located(&self) -> bool {
         self.end.is_some()
+    }
+
+    /// The offsets that are left, and that a search from the oldest on cannot read.
+    pub(super) fn missed(&self, located: &Located) -> Option<Missed> {
+        let (cause, offsets) = match self.has_lost_place {
+            true => (MissCause::Deleted, self.left.start..located.offsets.start),
+            false => (MissCause::OpenTransaction, located.end..located.high_watermark),
+        };
+        let end = offsets.end.min(self.left.end).min(located.offsets.end);
+        let offsets = offsets.start.max(self.left.start)..end;
+        let is_missed = self.order == Order::OldestFirst && !offsets.is_empty();
+        is_missed.then_some(Missed { partition: self.partition, offsets, cause })
     }
 
     /// Cuts what is left to `offsets`. The partition ends at `end`.
@@ -113,7 +128,7 @@ impl Lane {
 
     /// Its offsets are out of range: records were deleted, or the log was truncated.
     pub(super) fn lose_place(&mut self) {
-        self.end = None;
+        (self.end, self.has_lost_place) = (None, true);
         if self.window.take().is_some() {
             self.hits.clear();
             self.stubs.clear();
@@ -347,6 +362,20 @@ mod tests {
                 assert_eq!(second.offsets_searched(), second.offsets_total());
             }
         }
+    }
+
+    #[test]
+    fn offsets_behind_a_transaction_and_deleted_ones_are_missed() {
+        let mut lane = Lane::new(0, 0..90, Order::OldestFirst, Capacity { bytes: 1, hits: 1 });
+        let missed = |lane: &Lane, offsets| {
+            let missed = lane.missed(&Located { offsets, end: 50, high_watermark: 100 });
+            missed.map(|missed| (missed.cause, missed.offsets))
+        };
+        assert_eq!(missed(&lane, 10..40), None);
+        assert_eq!(missed(&lane, 10..i64::MAX), Some((MissCause::OpenTransaction, 50..90)));
+        lane.locate(10..i64::MAX, 50);
+        lane.lose_place();
+        assert_eq!(missed(&lane, 30..i64::MAX), Some((MissCause::Deleted, 10..30)));
     }
 
     #[tokio::test(start_paused = true)]

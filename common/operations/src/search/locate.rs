@@ -7,13 +7,15 @@ use futures_util::future::join_all;
 use ottla_common::kafka_client::ClientError;
 use ottla_common::types::TopicPartition;
 
-use super::SearchOptions;
-use ottla_client::cluster::{Cluster, EARLIEST_TIMESTAMP, LATEST_TIMESTAMP};
+use super::{Order, SearchOptions};
+use ottla_client::cluster::{Cluster, EARLIEST_TIMESTAMP, Isolation, LATEST_TIMESTAMP};
 
 pub(super) struct Located {
     /// Those that exist or will exist, within the filter's times.
     pub offsets: Range<i64>,
     pub end: i64,
+    /// Beyond `end` if an open transaction ends the partition early.
+    pub high_watermark: i64,
 }
 
 pub(super) async fn locate(
@@ -22,12 +24,20 @@ pub(super) async fn locate(
     partitions: &[i32],
 ) -> BTreeMap<i32, Result<Located, ClientError>> {
     let (since, until) = (options.filter.since(), options.filter.until());
-    let ask = |timestamp: i64| async move {
+    let ask_as = |timestamp: i64, isolation: Isolation| async move {
         let named = |partition: &i32| TopicPartition::new(options.topic.as_str(), *partition);
         let wanted: Vec<_> = partitions.iter().map(|it| (named(it), timestamp)).collect();
-        let listed = cluster.list_offsets(&wanted, options.isolation).await;
+        let listed = cluster.list_offsets(&wanted, isolation).await;
         let offsets = listed.into_iter().map(|(name, it)| (name.partition, it.map(|it| it.offset)));
         offsets.collect::<BTreeMap<_, _>>()
+    };
+    let ask = |timestamp: i64| ask_as(timestamp, options.isolation);
+    // Before the end, so that records which arrive in between do not count as held back.
+    let mut high_watermarks = match (options.isolation, options.order) {
+        (Isolation::ReadCommitted, Order::OldestFirst) => {
+            ask_as(LATEST_TIMESTAMP, Isolation::ReadUncommitted).await
+        }
+        _ => BTreeMap::new(),
     };
     // The end is asked for first: what is appended after that is not searched, whatever its time.
     let ends = ask(LATEST_TIMESTAMP).await;
@@ -43,7 +53,9 @@ pub(super) async fn locate(
         };
         let located = end.and_then(|end| {
             let end = end.unwrap_or(0);
-            Ok(Located { offsets: bound(0)?.unwrap_or(end)..bound(1)?.unwrap_or(i64::MAX), end })
+            let high_watermark = high_watermarks.remove(&partition).transpose()?.flatten();
+            let offsets = bound(0)?.unwrap_or(end)..bound(1)?.unwrap_or(i64::MAX);
+            Ok(Located { offsets, end, high_watermark: high_watermark.unwrap_or(end) })
         });
         (partition, located)
     });

@@ -34,7 +34,7 @@ struct Asked {
 }
 
 impl Search {
-    /// Fails on a permanent error, or if no partition can be searched.
+    /// Fails on a permanent error, or if it has an end and no partition can be searched.
     pub(super) async fn round(&mut self) -> Result<(), ClientError> {
         self.rounds += 1;
         self.refresh().await;
@@ -63,7 +63,9 @@ impl Search {
             self.not_before = self.not_before.max(Instant::now() + PAUSE);
         }
         let errors: Option<Vec<_>> = self.lanes.iter().map(Lane::lost_to).collect();
-        errors.and_then(|errors| errors.first().copied().cloned()).map_or(Ok(()), Err)
+        // A live search waits for the brokers as long as it runs.
+        let is_final = |error: &&ClientError| !(is_live && error.is_retriable());
+        errors.unwrap_or_default().into_iter().find(is_final).cloned().map_or(Ok(()), Err)
     }
 
     /// Learns of new leaders after a failure, and of new partitions.
@@ -91,7 +93,10 @@ impl Search {
         for (partition, located) in locate(&self.cluster, &self.options, &partitions).await {
             let index = self.lanes.partition_point(|lane| lane.partition < partition);
             match (located, self.lanes.get_mut(index)) {
-                (Ok(located), Some(lane)) => lane.locate(located.offsets, located.end),
+                (Ok(located), Some(lane)) => {
+                    self.missed.extend(lane.missed(&located));
+                    lane.locate(located.offsets, located.end);
+                }
                 (Err(error), _) => self.fail(index, error)?,
                 (Ok(_), None) => {}
             }

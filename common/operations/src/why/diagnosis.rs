@@ -70,10 +70,21 @@ fn problems(evidence: &Evidence) -> Vec<Finding> {
         replicas::slow,
         position::lost,
         transactions::open,
-        clients::refused,
-        clients::throttled,
     ];
     let mut found: Vec<Finding> = in_cluster.iter().filter_map(|rule| rule(evidence)).collect();
+    let of_clients = [clients::refused, clients::throttled].map(|rule| rule(evidence));
+    let of_servers = [replicas::degraded, coordinators::troubled].map(|rule| rule(evidence));
+    let (of_clients, mut of_servers) =
+        (of_clients.into_iter().flatten(), Vec::from_iter(of_servers.into_iter().flatten()));
+    if evidence.subject == Subject::Cluster {
+        // A server that is down matters more than anything that still works, however badly.
+        let is_outage = |it: &Finding| {
+            matches!(it.cause, Some(Cause::DiskFull | Cause::DiskHung | Cause::Unavailable))
+        };
+        found.append(&mut of_servers);
+        found.sort_by_key(|it| (!is_outage(it), it.cause != Some(Cause::Coordinator)));
+    }
+    found.extend(of_clients);
     if evidence.group.queue.is_some() && evidence.obstacle.is_none() {
         found.extend(members::nobody(evidence));
         if found.is_empty() {
@@ -93,10 +104,8 @@ fn problems(evidence: &Evidence) -> Vec<Finding> {
             found = progress::symptoms(evidence);
         }
     }
+    found.extend(position::at_risk(evidence).into_iter().chain(of_servers));
     let warnings = [
-        position::at_risk,
-        replicas::degraded,
-        coordinators::troubled,
         bucket::failing,
         disks::filling,
         clients::storm,

@@ -281,16 +281,12 @@ impl Gathering<'_> {
         Ok(())
     }
 
-    /// Believes the broker that reaches the most members: another may be cut off itself.
     async fn read_coordinators(&mut self) {
         let mut reports = self.evidence.brokers.values().filter_map(|it| it.history.as_ref());
         if !reports.any(|report| report.is_privileged) {
             return;
         }
-        let query = HistoryQuery { coordinators: true, replicas_only: true, ..Default::default() };
-        let answers = history::ask_all(self.admin.cluster(), &query, self.time_limit).await;
-        let surveys = answers.into_values().filter_map(|answer| answer.ok()?.history?.coordinators);
-        match surveys.min_by_key(Vec::len) {
+        match history::troubled_coordinators(self.admin.cluster(), self.time_limit).await {
             Some(troubled) => self.evidence.coordinators = troubled,
             None => {
                 let text = "No broker could say whether all coordinators work.";

@@ -30,7 +30,7 @@ impl Decimal {
     }
 
     pub(super) fn shape(self) -> Shape {
-        Shape::decimal(self.precision, self.scale)
+        Shape::Decimal { precision: self.precision, scale: self.scale }
     }
 
     pub(super) fn write(self, out: &mut String, bytes: &[u8]) -> Result<(), PayloadError> {

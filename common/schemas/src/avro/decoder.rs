@@ -5,19 +5,20 @@
 
 use std::fmt;
 
-use super::shape::Temporal;
+use super::shape::{Temporal, is_tagged};
 use super::{Avro, Kind, Record, Type};
 use crate::binary::{Input, utf8};
 use crate::errors::PayloadError;
 use crate::json::{fits_as_string, write_display, write_float, write_string};
 use crate::limits::{PAYLOAD_NESTING_MAX, payload_values_max};
+use crate::shape::Field;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Style {
     Plain,
     /// A union that has a choice besides null is printed as `{"type": value}`.
     NamedBranches,
-    /// Decimals, bytes, dates and times are printed as [`Shape`](crate::Shape) describes.
+    /// Unions, decimals, bytes, dates and times are printed as [`Shape`](crate::Shape) describes.
     Shaped,
 }
 
@@ -144,6 +145,16 @@ impl<'a> Decoder<'a> {
         }
         self.value(branches[index], depth)?;
         if is_named {
+            self.print("}");
+        }
+        if self.style == Style::Shaped
+            && let Kind::Record(record) = &types[branches[index]].kind
+            && is_tagged(types, branches)
+        {
+            // Opens the record again.
+            self.out.as_mut().and_then(|out| out.pop());
+            self.print_start(record.fields.len(), Some(Field::TYPE));
+            self.print_string(types[branches[index]].label());
             self.print("}");
         }
         Ok(())

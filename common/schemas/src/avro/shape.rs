@@ -4,8 +4,10 @@ use prost_reflect::prost_types::Timestamp;
 
 use super::{Avro, Kind, Type};
 use crate::errors::PayloadError;
-use crate::shape::{Shape, Walk};
+use crate::shape::{Field, Shape, Walk};
 
+/// Of a record, and of a field. Their product bounds the identities of a field.
+const ALIASES_MAX: usize = 16;
 const NANOS_PER_SECOND: i64 = 1_000_000_000;
 const SECONDS_PER_DAY: i64 = 86_400;
 /// The years 1 to 9999. Numbers beyond them usually stand for "never".
@@ -31,12 +33,42 @@ fn of(types: &[Type], index: usize, walk: &mut Walk) -> Shape {
             walk.enter(index, &|walk| Shape::List(of(types, *items, walk).into()))
         }
         Kind::Map(values) => walk.enter(index, &|walk| Shape::Map(of(types, *values, walk).into())),
-        Kind::Union(branches) => Shape::of_all(branches.iter().map(|it| of(types, *it, walk))),
+        Kind::Union(branches) => {
+            let is_tagged = is_tagged(types, branches);
+            Shape::union(branches.iter().map(|branch| {
+                let mut shape = of(types, *branch, walk);
+                if let (true, Shape::Record(fields)) = (is_tagged, &mut shape) {
+                    fields.push(Field::named(Field::TYPE, Shape::Text));
+                }
+                shape
+            }))
+        }
         Kind::Record(record) => walk.enter(index, &|walk| {
-            let fields = record.fields.iter().map(|it| (it.name.clone(), of(types, it.ty, walk)));
+            let fields = record.fields.iter().map(|field| Field {
+                identities: identities(ty, field),
+                ..Field::named(&field.name, of(types, field.ty, walk))
+            });
             Shape::Record(fields.collect())
         }),
     }
+}
+
+/// Avro matches records by their names without the namespace.
+fn identities(record: &Type, field: &super::Field) -> Vec<String> {
+    let named = record.named.iter();
+    let owners = named.flat_map(|it| [&it.name].into_iter().chain(&it.aliases).take(ALIASES_MAX));
+    let names = || [&field.name].into_iter().chain(&field.aliases).take(ALIASES_MAX);
+    owners.flat_map(|owner| names().map(|name| format!("{}.{name}", owner.short()))).collect()
+}
+
+/// Whether the records of this union get the field [`Field::TYPE`]: there are several, and none has
+/// such a field itself.
+pub(super) fn is_tagged(types: &[Type], branches: &[usize]) -> bool {
+    let mut records = branches.iter().filter_map(|branch| match &types[*branch].kind {
+        Kind::Record(record) => Some(record),
+        _ => None,
+    });
+    records.clone().count() > 1 && !records.any(|record| record.indexes.contains_key(Field::TYPE))
 }
 
 /// A logical type that counts time.

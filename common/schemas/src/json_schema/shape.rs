@@ -2,7 +2,7 @@
 //! where nobody has checked them.
 
 use super::{JsonSchema, Kind};
-use crate::shape::{Shape, Walk};
+use crate::shape::{Field, Shape, Walk};
 
 impl JsonSchema {
     pub(crate) fn shape(&self) -> Shape {
@@ -21,11 +21,12 @@ impl JsonSchema {
             }),
             Kind::Object(object) => walk.enter(index, &|walk| {
                 let properties = object.properties.iter();
-                let fields = properties.map(|it| (it.name.clone(), self.shape_of(it.schema, walk)));
+                let fields =
+                    properties.map(|it| Field::named(&it.name, self.shape_of(it.schema, walk)));
                 Shape::Record(fields.collect())
             }),
             Kind::Combined(_, parts) => walk.enter(index, &|walk| {
-                Shape::of_all(parts.iter().map(|it| self.shape_of(*it, walk)))
+                Shape::union(parts.iter().map(|it| self.shape_of(*it, walk)))
             }),
             _ => Shape::Null,
         }

@@ -1,7 +1,7 @@
 //! The [`Shape`] of a Protobuf message, as the decoder prints it.
 
 use super::model::{Field, FieldType, Form, Label, Model};
-use crate::shape::{Shape, Walk};
+use crate::shape::{self, Shape, Walk};
 
 pub(super) fn of_message(model: &Model, index: usize, walk: &mut Walk) -> Shape {
     let message = &model.messages[index];
@@ -9,10 +9,13 @@ pub(super) fn of_message(model: &Model, index: usize, walk: &mut Walk) -> Shape 
         Form::Timestamp => Shape::Instant,
         Form::Duration => Shape::Text,
         Form::Value => Shape::Any,
-        Form::Wrapper => Shape::of_all(message.fields.iter().map(|it| of_field(model, it, walk))),
+        Form::Wrapper => Shape::union(message.fields.iter().map(|it| of_field(model, it, walk))),
         Form::Plain | Form::MapEntry => {
-            let fields =
-                message.fields.iter().map(|it| (it.name.clone(), of_field(model, it, walk)));
+            let fields = message.fields.iter().map(|field| shape::Field {
+                name: field.name.clone(),
+                shape: of_field(model, field, walk),
+                identities: vec![format!("{}={}", message.full_name, field.number)],
+            });
             Shape::Record(fields.collect())
         }
     })

@@ -13,6 +13,7 @@ use ottla_client::admin::Admin;
 use ottla_client::cluster::{Cluster, ClusterOptions};
 use ottla_common::backoff::Backoff;
 use ottla_common::kafka_client::ClientError;
+use ottla_protocol::frame::FrameError;
 
 use crate::output::{Output, misuse, refuse, warn_of};
 use crate::profiles;
@@ -309,6 +310,11 @@ pub(crate) async fn connect_within(
         connected = Cluster::connect(bootstrap_servers, options.clone()).await;
     }
     connected.inspect(|cluster| watch(cluster.clone())).map_err(|error| match error {
+        ClientError::NoBootstrapServer { reason }
+            if reason.ends_with(&FrameError::OtherProtocol("HTTP").to_string()) =>
+        {
+            anyhow::anyhow!("{reason} (--bootstrap-server takes a port of the brokers' listeners)")
+        }
         ClientError::NoBootstrapServer { reason } if reason.contains("the ApiVersions request") => {
             anyhow::anyhow!(
                 "{reason} (the servers' logs say why; a coordinator closes a connection that no \
@@ -353,7 +359,9 @@ pub fn addresses(list: &str, port: u16) -> Vec<String> {
             let has_port = part
                 .rsplit_once(':')
                 .is_some_and(|(host, port)| port.parse::<u16>().is_ok() && !host.ends_with(':'));
-            if has_port { part.to_owned() } else { format!("{part}:{port}") }
+            // Java takes an address without a host for this machine.
+            let host = if has_port && part.rfind(':') == Some(0) { "localhost" } else { "" };
+            if has_port { format!("{host}{part}") } else { format!("{part}:{port}") }
         })
         .collect()
 }
@@ -374,7 +382,7 @@ mod tests {
 
     #[test]
     fn addresses_get_the_default_port() {
-        let got = addresses("one, PLAINTEXT://two:1,[::1],[::1]:2,", 9092);
-        assert_eq!(got, ["one:9092", "two:1", "[::1]:9092", "[::1]:2"]);
+        let got = addresses("one, PLAINTEXT://two:1,[::1],[::1]:2,:3,", 9092);
+        assert_eq!(got, ["one:9092", "two:1", "[::1]:9092", "[::1]:2", "localhost:3"]);
     }
 }

@@ -5,6 +5,7 @@ mod console_consumer;
 mod console_producer;
 mod console_share_consumer;
 mod dump_log;
+mod not_offered;
 mod perf;
 mod spellings;
 
@@ -31,10 +32,10 @@ pub fn run_record_tool(tool: &str, arguments: &[OsString]) -> Option<anyhow::Res
             block_on(with(line, async |flags| console_share_consumer::run(&flags).await))
         }
         "kafka-consumer-perf-test" => {
-            block_on(with(line, async |flags| perf::consumer(&flags).await))
+            block_on(with(line, async |flags| perf::consumer::run(&flags).await))
         }
         "kafka-producer-perf-test" => {
-            block_on(with(line, async |flags| perf::producer(&flags).await))
+            block_on(with(line, async |flags| perf::producer::run(&flags).await))
         }
         "kafka-dump-log" => {
             parse(line).and_then(|flags| flags.map_or(Ok(()), |flags| dump_log::run(&flags)))
@@ -48,22 +49,18 @@ pub fn run_record_tool(tool: &str, arguments: &[OsString]) -> Option<anyhow::Res
 #[error("already shown")]
 pub struct AlreadyPrinted;
 
-/// The flags with which tools before Kafka 3 connected.
-const FORMER_FLAGS: [&str; 2] = ["--broker-list", "--zookeeper"];
-
 /// Parses a tool's flags. Returns `None` after printing the help.
 pub fn parse<T: Parser>(arguments: Vec<OsString>) -> anyhow::Result<Option<T>> {
     match T::try_parse_from(spellings::respell(T::command(), arguments)) {
         Ok(parsed) => Ok(Some(parsed)),
         // Clap reports `--help` and `--version` as errors too, but for standard output.
         Err(error) if error.use_stderr() => {
-            if let Some(ContextValue::String(flag)) = error.get(ContextKind::InvalidArg)
-                && FORMER_FLAGS.contains(&flag.as_str())
+            let unknown =
+                error.get(ContextKind::InvalidArg).or(error.get(ContextKind::InvalidSubcommand));
+            if let Some(ContextValue::String(word)) = unknown
+                && let Some(refusal) = not_offered::refusal(T::command().get_name(), word)
             {
-                return Err(misuse(format!(
-                    "{flag} is not an option of this tool: name the brokers with \
-                     --bootstrap-server HOST:9092"
-                )));
+                return Err(misuse(refusal));
             }
             error.print()?;
             Err(AlreadyPrinted.into())
@@ -116,16 +113,16 @@ mod tests {
             console_producer::ConsoleProducer::command(),
             console_share_consumer::ConsoleShareConsumer::command(),
             dump_log::DumpLog::command(),
-            perf::ConsumerPerf::command(),
-            perf::ProducerPerf::command(),
+            perf::consumer::ConsumerPerf::command(),
+            perf::producer::ProducerPerf::command(),
         ] {
             command.debug_assert();
         }
     }
 
     #[test]
-    fn former_flags_name_the_present_one() {
-        for flag in FORMER_FLAGS {
+    fn flags_that_are_not_offered_name_the_one_that_is() {
+        for flag in ["--broker-list", "--zookeeper", "--bootstrap-controller"] {
             let line = ["kafka-console-consumer", flag, "localhost:2181"].map(OsString::from);
             let error =
                 parse::<console_consumer::ConsoleConsumer>(line.into()).unwrap_err().to_string();

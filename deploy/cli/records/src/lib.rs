@@ -15,6 +15,7 @@ pub mod output;
 pub mod profiles;
 pub mod properties;
 pub mod registry;
+mod threads;
 pub mod waiting;
 
 /// Declared here, because the functions that every allocation calls are compiled with this crate.

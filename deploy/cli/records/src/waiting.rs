@@ -4,8 +4,10 @@ use std::pin::pin;
 use std::time::Duration;
 
 use ottla_client::cluster::Cluster;
+use ottla_common::kafka_client::ClientError;
+use ottla_common::text::with_causes;
 
-use crate::output::{printable, prints};
+use crate::output::{client_error, printable, prints};
 
 /// How long a command may be silent.
 pub(crate) const SILENCE_MAX: Duration = Duration::from_millis(1_500);
@@ -25,6 +27,20 @@ pub async fn announced<T>(subject: impl FnOnce() -> String, work: impl Future<Ou
         announce(&subject());
     }
     work.await
+}
+
+/// Repeats one round of a command that has no end while the brokers are away, and says so.
+pub async fn outlasting<T>(mut round: impl AsyncFnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
+    let mut notices = Notices::default();
+    loop {
+        match round().await {
+            Err(error) if client_error(&error).is_some_and(ClientError::is_retriable) => {
+                notices.update(Some(format!("the cluster: {}", with_causes(&*error))));
+                tokio::time::sleep(SILENCE_MAX).await;
+            }
+            done => return done,
+        }
+    }
 }
 
 /// Announces what a lasting wait is for, once for each subject.

@@ -9,6 +9,7 @@ use anyhow::bail;
 use clap::{Args, Subcommand};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use ottla_cli_records::flag_values::interval_ms;
+use ottla_cli_records::waiting::outlasting;
 use ottla_client::admin::{Admin, GroupDescription, TaskIds};
 use ottla_common::types::TopicPartition;
 use ottla_operations::lag::{Lags, consumer_groups};
@@ -267,7 +268,7 @@ pub(crate) async fn lag(context: &Context, arguments: &LagArguments) -> anyhow::
     let Some(interval) = arguments.watch else { return print_lag(output, &admin, arguments).await };
     until_quit(async {
         loop {
-            print_lag(output, &admin, arguments).await?;
+            outlasting(async || print_lag(output, &admin, arguments).await).await?;
             tokio::time::sleep(interval).await;
             output.done("")?;
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use ottla_cli_records::flag_values::interval_ms;
-use ottla_cli_records::waiting::announced;
+use ottla_cli_records::waiting::{announced, outlasting};
 use ottla_common::quantities::{count_text, size_text};
 use ottla_operations::lag::{self, GroupLag};
 use ottla_operations::rates::{Rate, Rates, TrafficReading};
@@ -69,10 +69,14 @@ async fn show(context: &Context, arguments: &ClusterTopArguments) -> anyhow::Res
         } else {
             announced(|| "the first sample".to_owned(), tokio::time::sleep(interval)).await;
         }
-        let counters = TrafficReading::read(&admin).await?;
+        let read = async || {
+            Ok((TrafficReading::read(&admin).await?, topics::describe(&admin, &[]).await?))
+        };
+        let (counters, topics) =
+            if rounds == u64::MAX { outlasting(read).await? } else { read().await? };
         let rates = counters.rates_since(&earlier, arguments.limit);
         earlier = counters;
-        let (_, health) = survey(&topics::describe(&admin, &[]).await?);
+        let (_, health) = survey(&topics);
         let Health { partitions, offline, under_replicated, .. } = health;
         let time_limit = Duration::from_millis(arguments.interval_ms.max(1_000));
         let groups = lag::largest(&admin, arguments.limit, time_limit).await;

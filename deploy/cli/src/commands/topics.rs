@@ -121,6 +121,8 @@ async fn create(output: Output, admin: &Admin, arguments: &CreateArguments) -> a
         ..NewTopic::new(name, arguments.partitions, arguments.replication_factor)
     });
     let topics: Vec<NewTopic> = topics.collect();
+    let minimum = configs.iter().rfind(|(key, _)| key == "min.insync.replicas");
+    let minimum = minimum.and_then(|(_, value)| value.trim().parse::<i16>().ok());
     let mut failures = Vec::new();
     let done = if arguments.dry_run { "Would create" } else { "Created" };
     for (name, created) in admin.create_topics(&topics, arguments.dry_run).await? {
@@ -129,11 +131,20 @@ async fn create(output: Output, admin: &Admin, arguments: &CreateArguments) -> a
                 if arguments.if_not_exists
                     && error.code() == Some(ErrorCode::TopicAlreadyExists) => {}
             Err(error) => failures.push(error.to_string()),
-            Ok(created) => output.done(format_args!(
-                "{done} topic {name} ({}, replication factor {})",
-                count_of(u64::try_from(created.partitions).unwrap_or(0), "partition"),
-                created.replication_factor
-            ))?,
+            Ok(created) => {
+                let (partitions, factor) = (created.partitions, created.replication_factor);
+                let partitions = count_of(partitions, "partition");
+                output.done(format_args!(
+                    "{done} topic {name} ({partitions}, replication factor {factor})"
+                ))?;
+                if let Some(minimum) = minimum.filter(|minimum| (1..*minimum).contains(&factor)) {
+                    eprintln!(
+                        "Warning: min.insync.replicas={minimum} exceeds the replication factor, so \
+                         {name} accepts writes with {} in sync",
+                        count_of(factor, "replica")
+                    );
+                }
+            }
         }
     }
     fail_if_any(&failures)

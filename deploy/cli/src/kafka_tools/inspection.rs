@@ -37,6 +37,8 @@ enum ClusterCommand {
         #[arg(long)]
         include_fenced_brokers: bool,
     },
+    /// Get the API versions that the brokers support.
+    ApiVersions(BrokerApiVersions),
 }
 
 /// This tool helps to query log directory usage on the specified brokers.
@@ -67,6 +69,7 @@ pub(crate) struct BrokerApiVersions {
 /// Runs `kafka-cluster`.
 pub(crate) async fn cluster(arguments: &Cluster) -> anyhow::Result<()> {
     match &arguments.command {
+        ClusterCommand::ApiVersions(arguments) => broker_api_versions(arguments).await,
         ClusterCommand::ClusterId { common } => {
             let described = Admin::new(common.cluster().await?).describe_cluster(false).await?;
             print(format_args!("Cluster ID: {}", described.cluster_id))

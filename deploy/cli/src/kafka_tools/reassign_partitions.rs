@@ -1,6 +1,7 @@
 //! `kafka-reassign-partitions`: proposes, starts, verifies, cancels and lists moves of replicas. It
 //! accepts the flags and prints the texts of Kafka's tool, so that existing scripts work unchanged.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -53,6 +54,9 @@ pub(crate) struct ReassignPartitions {
     /// Execute this reassignment in addition to any other ongoing ones.
     #[arg(long)]
     additional: bool,
+    /// Refuse a plan that changes the number of replicas of a partition.
+    #[arg(long)]
+    disallow_replication_factor_change: bool,
     /// Do not modify broker or topic throttles.
     #[arg(long)]
     preserve_throttles: bool,
@@ -100,6 +104,7 @@ fn check(arguments: &ReassignPartitions) -> anyhow::Result<()> {
     let file = arguments.reassignment_json_file.is_some();
     let topics_file = arguments.topics_to_move_json_file.is_some();
     let log_dirs_throttle = arguments.replica_alter_log_dirs_throttle.is_some();
+    let keeps_factor = arguments.disallow_replication_factor_change;
     check_options(
         action,
         &[
@@ -108,6 +113,7 @@ fn check(arguments: &ReassignPartitions) -> anyhow::Result<()> {
             ("broker-list", !arguments.broker_list.is_empty(), &["generate"]),
             ("disable-rack-aware", arguments.disable_rack_aware, &["generate"]),
             ("additional", arguments.additional, &["execute"]),
+            ("disallow-replication-factor-change", keeps_factor, &["execute"]),
             ("throttle", arguments.throttle.is_some(), &["execute"]),
             ("replica-alter-log-dirs-throttle", log_dirs_throttle, &["execute"]),
             ("timeout", arguments.timeout.is_some(), &["execute"]),
@@ -189,6 +195,15 @@ async fn start(arguments: &ReassignPartitions, admin: &Admin, plan: &Plan) -> an
         return Err(AlreadyPrinted.into());
     }
     let present = reassignment::present(admin, plan).await?;
+    if arguments.disallow_replication_factor_change {
+        let counts: BTreeMap<_, _> =
+            present.partitions.iter().map(|it| (it.name(), it.replicas.len())).collect();
+        let mut wanted = plan.partitions.iter();
+        if let Some(changed) = wanted.find(|it| counts.get(&it.name()) != Some(&it.replicas.len()))
+        {
+            anyhow::bail!("the plan changes the replication factor of {}", changed.name());
+        }
+    }
     print(format_args!("Current partition replica assignment\n\n{}\n", present.json()?))?;
     print("Save this to use as the --reassignment-json-file option during rollback")?;
     if arguments.throttle.or(arguments.replica_alter_log_dirs_throttle).is_some() {

@@ -47,6 +47,9 @@ pub(crate) struct Topics {
     /// The topic: a regular expression, except with --create.
     #[arg(long)]
     topic: Option<String>,
+    /// The ID of the topic to describe, in place of --topic.
+    #[arg(long, allow_hyphen_values = true)]
+    topic_id: Option<String>,
     /// The number of partitions for the topic being created or altered.
     #[arg(long)]
     partitions: Option<i32>,
@@ -117,6 +120,7 @@ fn check(arguments: &Topics) -> anyhow::Result<()> {
             ("partitions", arguments.partitions.is_some(), &["create", "alter"]),
             ("replication-factor", arguments.replication_factor.is_some(), &["create"]),
             ("replica-assignment", has_assignment, &["create", "alter"]),
+            ("topic-id", arguments.topic_id.is_some(), describe),
             ("if-exists", arguments.if_exists, &["alter", "delete", "describe"]),
             ("if-not-exists", arguments.if_not_exists, &["create"]),
             ("exclude-internal", arguments.exclude_internal, &["list", "describe"]),
@@ -229,6 +233,23 @@ async fn existing(arguments: &Topics, admin: &Admin) -> anyhow::Result<Vec<Strin
     }
 }
 
+async fn with_id(arguments: &Topics, admin: &Admin, id: &str) -> anyhow::Result<Vec<String>> {
+    if arguments.topic.is_some() {
+        print(
+            "Only topic id will be used when both --topic and --topic-id are specified and topicId \
+             is not Uuid.ZERO_UUID",
+        )?;
+    }
+    let topics = admin.list_topics().await?;
+    let listed = topics.iter().filter(|topic| !(arguments.exclude_internal && topic.is_internal));
+    let found = listed.filter(|topic| topic.id.to_string() == id).map(|it| it.name.to_string());
+    let names: Vec<String> = found.collect();
+    if names.is_empty() && !arguments.if_exists {
+        bail!("TopicId '{id}' does not exist as expected");
+    }
+    Ok(names)
+}
+
 async fn list_topics(arguments: &Topics, admin: &Admin) -> anyhow::Result<()> {
     chosen(arguments, admin).await?.iter().try_for_each(print)
 }
@@ -258,7 +279,10 @@ async fn delete_topics(arguments: &Topics, admin: &Admin) -> anyhow::Result<()> 
 }
 
 async fn describe_topics(arguments: &Topics, admin: &Admin) -> anyhow::Result<()> {
-    let names = existing(arguments, admin).await?;
+    let names = match &arguments.topic_id {
+        Some(id) => with_id(arguments, admin, id).await?,
+        None => existing(arguments, admin).await?,
+    };
     if names.is_empty() {
         return Ok(());
     }

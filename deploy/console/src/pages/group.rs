@@ -42,7 +42,7 @@ pub(super) async fn page(visit: &Visit, id: &str, tab: &str) -> Outcome<Page> {
         (super::overview::problems_of(visit, &subject))
         dl.figures {
             (ui::figure("Lag", ui::number(group.lag), ""))
-            (ui::figure("Behind", behind(group), ""))
+            (ui::figure("Behind", behind(group), "of writes"))
             (ui::figure("Members", ui::number(group.members.map(|count| count as i64)), ""))
             (ui::figure("Topics", html! { (group.topics().len()) }, &partitions))
             (ui::figure("Protocol", ui::name(&group.kind), ""))

@@ -5,7 +5,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use ottla_common::http::{BodySender, HttpResponse};
 use ottla_common::tasks;
-use ottla_operations::record_text::RecordLine;
+use ottla_operations::record_text::{RecordLine, is_formula};
 use ottla_operations::registry::Part;
 use ottla_operations::search::{Hit, Order, Search, SearchEvent};
 
@@ -128,11 +128,8 @@ fn json_line(hit: &Hit, key: &Content, value: &Content) -> Outcome<String> {
     Ok(String::from_utf8_lossy(&line).into_owned())
 }
 
-/// A spreadsheet takes some first characters for the start of a formula, unless a `'` precedes.
 fn csv_cell(text: &str) -> String {
-    let is_formula =
-        text.starts_with(['\t', '\r']) || text.trim_start().starts_with(['=', '+', '-', '@']);
-    format!("\"{}{}\"", if is_formula { "'" } else { "" }, text.replace('"', "\"\""))
+    format!("\"{}{}\"", if is_formula(text) { "'" } else { "" }, text.replace('"', "\"\""))
 }
 
 fn csv_line(hit: &Hit, key: &Content, value: &Content) -> String {

@@ -38,7 +38,7 @@ config_keys! {
         "Maximum number of new connections per second, for each listener.";
     Int "max.connections" = "16384", AtLeast(1), ClusterWide, Works:
         "Maximum number of open connections. Among several listeners, the one between brokers has \
-         as many again, also for each address.";
+         a separate limit of the same size, also for each address.";
     Int "max.connections.per.ip" = "4096", AtLeast(0), ClusterWide, Works:
         "Maximum number of open connections from one IP address.";
     String "max.connections.per.ip.overrides" = "", Any, ClusterWide, Works:

@@ -98,8 +98,9 @@ pub(super) fn behind(evidence: &Evidence) -> Option<Fact> {
     let overdue = evidence.overdue();
     let waited_ms = overdue.iter().map(|partition| evidence.waited_ms(partition)).max()?;
     let lag = count(overdue.iter().map(|partition| evidence.lag(partition)).sum::<i64>(), "offset");
+    let (names, waited) = (names(&overdue), duration(waited_ms));
     let text =
-        format!("It is {lag} and at least {} behind in {}.", duration(waited_ms), names(&overdue));
+        format!("It is {lag} behind in {names}, where a record has waited at least {waited}.");
     Some(Fact { at_ms: None, text })
 }
 

@@ -11,6 +11,7 @@ mod groups;
 mod latency;
 mod leader_connections;
 mod load;
+mod payloads;
 mod plan;
 mod produce;
 mod report;
@@ -30,6 +31,7 @@ use crate::key_values::config_pairs;
 use crate::output::{misuse, warn_of};
 use crate::waiting::announced;
 
+pub(crate) use payloads::Payloads;
 pub(crate) use plan::{ConsumePlan, ProducePlan};
 pub(crate) use report::{Counters, Summary};
 use transactions::CommitArguments;
@@ -119,6 +121,8 @@ pub(crate) struct SendArguments {
     /// The seed of the random values.
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
+    #[arg(skip)]
+    pub payloads: Option<std::sync::Arc<Payloads>>,
 }
 
 /// Flags of `ottla bench produce`.
@@ -234,7 +238,9 @@ async fn measure(context: &Context, command: BenchCommand) -> anyhow::Result<()>
         }
         BenchCommand::Consume(arguments) => {
             let cluster = context.cluster().await?;
-            let received = consume::run(&cluster, &arguments, consume::IDLE_TIMEOUT).await?;
+            let received =
+                consume::run(&cluster, &arguments, consume::IDLE_TIMEOUT, Default::default())
+                    .await?;
             received.print(context.output)
         }
         BenchCommand::Latency(arguments) => latency::run(context, &arguments).await,

@@ -1,9 +1,12 @@
 //! `ottla consume`: prints the records of topics.
 
+mod backlog;
 mod format;
 mod group;
+mod group_coordinator;
 mod partitions;
 mod pipe;
+mod printer;
 mod queue;
 mod reading;
 mod subscription;
@@ -245,8 +248,6 @@ pub(crate) struct Finished {
     pub records: u64,
     /// Whether no record arrived in time.
     pub timed_out: bool,
-    /// The time until the group had assigned partitions.
-    pub join_time: Duration,
 }
 
 /// Runs `ottla consume`.
@@ -315,24 +316,22 @@ async fn read_all(
         };
         for partition in &fetched {
             let (end, left) = (partitions.end(&partition.partition), left_max - finished.records);
-            finished.records += print(partition, end, left, &mut to, &mut write)?.0;
+            finished.records += print(partition, end, left, &mut to, &mut write)?;
         }
         to.flush()?;
     }
     Ok(finished)
 }
 
-/// Prints the records of a partition before `end`, at most `left`. Returns their number and the
-/// next offset.
+/// Prints the records of a partition before `end`, at most `left`. Returns their number.
 fn print(
     fetched: &FetchedPartition,
     end: Option<i64>,
     left: u64,
     to: &mut dyn Write,
     write: &mut impl FnMut(&mut dyn Write, &Shown<'_>) -> std::io::Result<()>,
-) -> anyhow::Result<(u64, i64)> {
+) -> anyhow::Result<u64> {
     let mut printed = 0;
-    let mut next = fetched.start_offset;
     for batch in &fetched.batches {
         let buffer = batch.record_buffer(RecordLimits::default())?;
         for record in buffer.views() {
@@ -342,13 +341,12 @@ fn print(
                 continue;
             }
             if printed == left {
-                return Ok((printed, next));
+                return Ok(printed);
             }
-            (printed, next) = (printed + 1, record.offset + 1);
+            printed += 1;
             let (partition, batch) = (&fetched.partition, &batch.header);
             write(to, &Shown { partition, batch, record, delivery_count: None })?;
         }
     }
-    // Records past the end were fetched but not printed.
-    Ok((printed, fetched.next_offset.min(end.unwrap_or(i64::MAX))))
+    Ok(printed)
 }

@@ -3,6 +3,7 @@
 
 mod batches;
 mod indexes;
+mod internal;
 mod snapshots;
 
 use std::io::{BufWriter, Write};
@@ -14,6 +15,7 @@ use ottla_client::units::size_bytes;
 use serde::Serialize;
 
 use crate::output::{Output, misuse};
+pub(crate) use internal::InternalTopic;
 
 #[derive(Debug, Subcommand)]
 pub enum LogCommand {
@@ -54,6 +56,8 @@ pub(crate) struct DumpOptions {
     pub contents: bool,
     /// Print the offset, timestamp, sizes and header keys of records.
     pub record_metadata: bool,
+    /// Decode them as the records of this topic.
+    pub internal: Option<InternalTopic>,
     /// Stop after this many bytes of a segment.
     pub max_bytes: u64,
     pub index: IndexDump,
@@ -66,6 +70,7 @@ pub fn run(output: Output, command: &LogCommand) -> anyhow::Result<()> {
         records: arguments.records,
         contents: !arguments.no_contents,
         record_metadata: true,
+        internal: None,
         max_bytes: arguments.max_bytes,
         index: IndexDump::Print,
     };

@@ -3,7 +3,9 @@
 //! Also translates the properties of Kafka's producer into options, for the benchmarks and for the
 //! commands that stand in for Kafka's tools.
 
+mod creation;
 mod input;
+mod lines;
 mod placement;
 mod schemas;
 mod sender;
@@ -14,13 +16,11 @@ use std::io::IsTerminal;
 use std::path::PathBuf;
 
 use anyhow::{Context as _, anyhow};
-use bytes::Bytes;
 use clap::{Args, ValueEnum};
 use ottla_client::producer::{Acks, ProducerOptions, ProducerRecord, TransactionError};
 use ottla_client::units::{config_value, duration_ms, size_bytes};
 use ottla_common::kafka_client::ClientError;
 use ottla_common::quantities::count_of;
-use ottla_operations::record_text::JsonRecord;
 use ottla_protocol::compression::Compression;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::records::RecordHeader;
@@ -32,6 +32,7 @@ use crate::flag_values::timestamp_ms;
 use crate::key_values::pairs;
 use crate::output::{Output, misuse, refuse};
 use crate::waiting::announced;
+use lines::Lines;
 use placement::Placement;
 use schemas::SchemaArguments;
 use transactions::TransactionArguments;
@@ -64,8 +65,9 @@ pub struct ProduceArguments {
     /// Choose the partition by the key, also for a record in JSON that names one.
     #[arg(long, conflicts_with = "partition")]
     repartition: bool,
-    /// The timestamp of every record, in milliseconds since 1970 or as a date [default: now]
-    #[arg(long, alias = "timestamp", value_name = "TIME", value_parser = timestamp_ms)]
+    /// The timestamp of every record: a date, or milliseconds since 1970. Ten digits count seconds
+    /// [default: now]
+    #[arg(long, alias = "timestamp", value_name = "TIME", value_parser = timestamp)]
     timestamp_ms: Option<i64>,
     /// The delimiter after each record [default: the end of a line, as any system writes it]
     #[arg(long, value_name = "TEXT", value_parser = unescaped)]
@@ -99,8 +101,8 @@ enum InputFormat {
     Lines,
     // Double quotes here would break the completions of fish.
     /// A whole record, as ottla consume --json, an export of the console or kcat -J has it: an
-    /// object with value (or value_base64), and optionally key (or key_base64), headers, partition
-    /// and timestamp_ms.
+    /// object with value (or value_base64), and optionally key (or key_base64), partition,
+    /// timestamp_ms, and headers as an object of names and values.
     Json,
 }
 
@@ -166,6 +168,12 @@ pub(crate) struct SendingArguments {
     no_idempotence: bool,
 }
 
+fn timestamp(text: &str) -> Result<i64, String> {
+    let Some(meant_ms) = text.parse().ok().and_then(in_seconds) else { return timestamp_ms(text) };
+    eprintln!("Warning: --timestamp-ms {text} has ten digits, which are taken as seconds");
+    Ok(meant_ms)
+}
+
 fn parse_acks(text: &str) -> Result<Acks, String> {
     match text {
         "0" => Ok(Acks::None),
@@ -218,7 +226,7 @@ pub(crate) async fn run(context: &Context, arguments: &ProduceArguments) -> anyh
     let encoders = arguments.schemas.encoders(context, &cluster).await?;
     let cluster = context.cluster_for_producer().await?;
     if !exists {
-        let partitions = cluster.topic(topic).await?.partitions.len();
+        let partitions = creation::until_created(&cluster, topic).await?;
         eprintln!(
             "Created topic {topic} ({}), which did not exist",
             count_of(partitions, "partition")
@@ -237,7 +245,7 @@ pub(crate) async fn run(context: &Context, arguments: &ProduceArguments) -> anyh
     let placement = is_json.then(|| Placement::new(&cluster, arguments.repartition));
     let sending = async |sender: &mut Sender| match arguments.whole {
         true => send_files(sender, arguments, template).await,
-        false => send_lines(sender, arguments, template, placement).await,
+        false => Lines::new(arguments, template, placement).send(sender).await,
     };
     let sent = sender.run(sending).await;
     if !arguments.quiet {
@@ -276,73 +284,10 @@ async fn send_files(
     Ok(())
 }
 
-/// With a `placement`, each line is a whole record.
-async fn send_lines(
-    sender: &mut Sender,
-    arguments: &ProduceArguments,
-    template: ProducerRecord<'_>,
-    mut placement: Option<Placement>,
-) -> anyhow::Result<()> {
-    let (json, mut has_noted) = (placement.is_some(), false);
-    let delimiter = match &arguments.delimiter {
-        Some(text) => Delimiter::Exact(Bytes::from(text.clone())),
-        None => Delimiter::Line,
-    };
-    let mut chunks = Chunks::open(arguments.files.clone(), delimiter);
-    let mut number = 0;
-    // Lines without the separator: how many, and where the first one is.
-    let mut unsplit: Option<(u64, String)> = None;
-    let mut next = match arguments.files.is_empty() {
-        true => from_stdin(chunks.next()).await?,
-        false => chunks.next().await?,
-    };
-    while let Some(chunk) = next {
-        number = if chunk.is_first { 0 } else { number };
-        for line in chunk.records() {
-            number += 1;
-            let place = || chunk.place(number);
-            let holds_json = json || arguments.schemas.schema.is_some() && !arguments.tombstone;
-            if holds_json && line.trim_ascii().is_empty() {
-                continue;
-            }
-            if let Some(placement) = &mut placement {
-                let parsed = JsonRecord::parse(line).map_err(anyhow::Error::msg);
-                let parsed = parsed.with_context(place)?;
-                if parsed.has_decoded && !std::mem::replace(&mut has_noted, true) {
-                    eprintln!(
-                        "Note: records are written with their bytes; changes to their decoded keys \
-                         and values have no effect"
-                    );
-                }
-                let headers = [parsed.headers.as_slice(), template.headers].concat();
-                let mut record = parsed.record(template, &headers);
-                if template.partition.is_none() {
-                    record.partition = placement.of(&record).await.with_context(place)?;
-                }
-                sender.send(record).await.with_context(place)?;
-                continue;
-            }
-            let (key, value) = match &arguments.key_separator {
-                Some(separator) => split_key(line, separator.as_bytes()),
-                None => (None, line),
-            };
-            if arguments.key_separator.is_some() && key.is_none() {
-                unsplit.get_or_insert_with(|| (0, place())).0 += 1;
-            }
-            let key = arguments.key(key).with_context(place)?;
-            let value = arguments.value(value).with_context(place)?;
-            let (key, value) = (key.as_deref().or(template.key), value.as_deref());
-            sender.send(ProducerRecord { key, value, ..template }).await.with_context(place)?;
-        }
-        next = chunks.next().await?;
-    }
-    if let Some((count, first)) = unsplit.filter(|_| !arguments.quiet) {
-        eprintln!(
-            "Warning: {} without the key separator became records without a key (first: {first})",
-            count_of(count, "line")
-        );
-    }
-    Ok(())
+/// The milliseconds of a Unix time with ten digits. As milliseconds it would be in January 1970,
+/// and retention would delete the record at once.
+fn in_seconds(timestamp: i64) -> Option<i64> {
+    (1_000_000_000..10_000_000_000).contains(&timestamp).then(|| timestamp * 1000)
 }
 
 /// Prints how many records were written to each partition.
@@ -398,14 +343,6 @@ fn is_fenced(error: &ClientError) -> bool {
 fn headers(texts: &[String]) -> anyhow::Result<Vec<RecordHeader>> {
     let split = pairs("--header", texts)?.into_iter();
     Ok(split.map(|(key, value)| RecordHeader::new(key, value)).collect())
-}
-
-/// Splits a line at the first separator.
-fn split_key<'a>(line: &'a [u8], separator: &[u8]) -> (Option<&'a [u8]>, &'a [u8]) {
-    match line.windows(separator.len()).position(|window| window == separator) {
-        Some(at) => (Some(&line[..at]), &line[at + separator.len()..]),
-        None => (None, line),
-    }
 }
 
 /// The properties of Kafka's producer that [`options_from_properties`] reads.
@@ -481,9 +418,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_is_split_at_the_first_separator() {
-        assert_eq!(split_key(b"k::v::w", b"::"), (Some(&b"k"[..]), &b"v::w"[..]));
-        assert_eq!(split_key(b"no key", b"\t"), (None, &b"no key"[..]));
+    fn a_separator_may_have_escapes() {
         assert_eq!(unescaped("a\\tb\\\\t").unwrap(), "a\tb\\t");
         assert!(unescaped("").is_err());
     }

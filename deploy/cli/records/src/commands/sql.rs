@@ -1,6 +1,9 @@
 //! `ottla sql`: answers a statement from topics, with the program `duckdb` as the engine.
 
+mod cleaning;
 mod engine;
+mod export;
+mod input;
 
 use std::io::{self, IsTerminal};
 use std::path::PathBuf;
@@ -8,12 +11,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
 use clap::Args;
-use ottla_client::cluster::Cluster;
 use ottla_client::units::size_bytes;
-use ottla_common::quantities::count_of;
+use ottla_common::text::did_you_mean;
 use ottla_operations::registry::Decoder;
 use ottla_operations::search::{Filter, Progress};
-use ottla_operations::sql::{Spool, SqlError, Table, TableOptions, topics_in};
+use ottla_operations::sql::{Spool, SqlError, Statements, Table, TableOptions};
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::encoding::{Encoding, encodings};
@@ -24,7 +26,9 @@ use crate::flag_values::time;
 use crate::output::{Interrupted, misuse, printable, refuse};
 use crate::registry::RegistryArguments;
 use crate::waiting::SILENCE_MAX;
-use engine::Engine;
+use engine::{Engine, UnknownTable};
+use export::Export;
+use input::Input;
 
 /// Between two lines of progress in a log.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
@@ -35,11 +39,11 @@ const ALL: &str = "*";
 /// Flags of `ottla sql`.
 #[derive(Args, Debug)]
 pub struct SqlArguments {
-    /// A statement in DuckDB's SQL. Its tables are topics; a name with a dot or a dash needs double
-    /// quotes [default: DuckDB's shell, or the statements on standard input]
+    /// Statements in DuckDB's SQL, or a .sql file with them. Their tables are topics; a name with a
+    /// dot or a dash needs double quotes [default: those on standard input, or DuckDB's shell]
     statement: Option<String>,
     /// Read this topic, also if no statement names it; can be repeated.
-    #[arg(short, long = "topic", value_name = "TOPIC", required_unless_present = "statement")]
+    #[arg(short, long = "topic", value_name = "TOPIC")]
     topics: Vec<String>,
     /// Keep only the last record of each key, and no tombstones: in all topics, or with
     /// --latest=TOPIC,TOPIC… in these. --from and --filter do not apply to them.
@@ -61,8 +65,8 @@ pub struct SqlArguments {
     /// Only records that this filter of "ottla search" matches. The brokers apply it.
     #[arg(long, value_name = "FILTER", allow_hyphen_values = true)]
     filter: Option<String>,
-    /// Write the result to a file: .parquet, .csv or .json. It replaces an existing one.
-    #[arg(short, long, value_name = "FILE", requires = "statement")]
+    /// Write the last result to a file: .parquet, .csv or .json. It replaces an existing one.
+    #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
     /// Leave out records that cannot be decoded, and say how many.
     #[arg(long)]
@@ -85,19 +89,32 @@ pub(crate) async fn run(context: &Context, arguments: &SqlArguments) -> anyhow::
     let mut interrupt = signal(SignalKind::interrupt())?;
     let (mut terminate, mut hangup) =
         (signal(SignalKind::terminate())?, signal(SignalKind::hangup())?);
-    let statement = arguments.statement(context.output.json)?;
+    let is_json = context.output.json;
+    let advice = "the extension of --output chooses the format";
+    refuse("--json", is_json && arguments.output.is_some(), advice)?;
+    let export = arguments.output.as_deref().map(Export::new).transpose()?;
     let work = async {
         let engine = Engine::new().await?;
-        tokio::select! {
-            loaded = load(context, arguments, &engine) => loaded?,
+        let has_topics = !arguments.topics.is_empty() && export.is_none();
+        let prepared = async {
+            let input = Input::read(arguments.statement.as_deref(), has_topics).await?;
+            anyhow::Ok((load(context, arguments, &input, &engine).await?, input))
+        };
+        let (existing, input) = tokio::select! {
+            prepared = prepared => prepared?,
             _ = interrupt.recv() => return Err(Interrupted.into()),
-        }
-        // In the shell, Ctrl-C cancels only a statement.
-        let is_shell = statement.is_none() && io::stdin().is_terminal();
+        };
+        let ran = async {
+            match export.zip(input.text()) {
+                Some((export, text)) => export.run(&engine, text).await,
+                None => engine.run(&input, is_json).await,
+            }
+        };
         tokio::select! {
             biased;
-            _ = interrupt.recv(), if !is_shell => Err(Interrupted.into()),
-            ran = engine.run(statement.as_deref(), context.output.json) => ran,
+            // In the shell, Ctrl-C cancels only a statement.
+            _ = interrupt.recv(), if !matches!(input, Input::Shell) => Err(Interrupted.into()),
+            ran = ran => ran.map_err(|error| as_topic(error, &existing)),
         }
     };
     tokio::select! {
@@ -108,25 +125,12 @@ pub(crate) async fn run(context: &Context, arguments: &SqlArguments) -> anyhow::
 }
 
 impl SqlArguments {
-    fn statement(&self, is_json: bool) -> anyhow::Result<Option<String>> {
-        let statement = self.statement.as_deref().map(|it| it.trim_start_matches('\u{feff}'));
-        let Some((query, file)) = statement.zip(self.output.as_deref()) else {
-            return Ok(statement.map(str::to_owned));
-        };
-        refuse("--json", is_json, "the extension of --output chooses the format")?;
-        let unknown = || misuse(format!("{}: expected .parquet, .csv or .json", file.display()));
-        engine::export(query, file).map(Some).ok_or_else(unknown)
-    }
-
     fn is_latest(&self, topic: &str) -> bool {
         self.latest.iter().any(|name| name == ALL || name == topic)
     }
 
-    async fn topics(&self, cluster: &Cluster) -> anyhow::Result<Vec<String>> {
-        let metadata = cluster.refresh_all().await?;
-        let existing: Vec<String> = metadata.topics().map(|topic| topic.name.to_string()).collect();
-        let statement = self.statement.as_deref().unwrap_or_default();
-        let mut topics = topics_in(statement, &existing).map_err(misuse)?;
+    fn topics(&self, statements: &Statements<'_>, all: &[String]) -> anyhow::Result<Vec<String>> {
+        let mut topics = statements.topics(all).map_err(misuse)?;
         topics.extend(self.topics.iter().cloned());
         topics.sort_by_key(|topic| topic.to_lowercase());
         topics.dedup();
@@ -169,19 +173,29 @@ impl SqlArguments {
     }
 }
 
-/// Copies the topics into the engine's folder, and defines a view on each.
-async fn load(context: &Context, arguments: &SqlArguments, engine: &Engine) -> anyhow::Result<()> {
+/// Copies the topics into the engine's folder, and defines a view on each. Returns the names of all
+/// topics in the cluster.
+async fn load(
+    context: &Context,
+    arguments: &SqlArguments,
+    input: &Input,
+    engine: &Engine,
+) -> anyhow::Result<Vec<String>> {
     let cluster = context.cluster().await?;
+    let metadata = cluster.refresh_all().await?;
+    let existing: Vec<String> = metadata.topics().map(|topic| topic.name.to_string()).collect();
+    let statements = Statements::new(input.text().unwrap_or_default());
     let decoder = arguments.registry.find(context, Some(&cluster)).await?.map(Decoder::new);
     // All ends are fixed first, so that a join sees its topics at about the same moment.
     let mut spools = Vec::new();
-    for topic in arguments.topics(&cluster).await? {
+    for topic in arguments.topics(&statements, &existing)? {
         let is_latest = arguments.is_latest(&topic);
         let options = TableOptions {
             topic: topic.clone(),
             filter: arguments.filter(is_latest)?,
             is_latest,
             skips_undecodable: arguments.skip_undecodable,
+            has_type: statements.name("_type"),
             key_encoding: arguments.key_encoding,
             value_encoding: arguments.value_encoding,
             decoder: decoder.clone(),
@@ -204,19 +218,30 @@ async fn load(context: &Context, arguments: &SqlArguments, engine: &Engine) -> a
         let file = engine.file(&format!("{number}.jsonl"));
         let table = spool.fill(file, &mut room_bytes, &mut report).await.map_err(with_advice)?;
         status.clear();
-        let Table { definition, skipped, keyless } = table;
-        for (count, reason) in [(skipped, "could not be decoded"), (keyless, "had no key")] {
-            if count > 0 {
-                eprintln!(
-                    "Warning: left out {} of {topic} that {reason}",
-                    count_of(count, "record")
-                );
-            }
+        let Table { definition, warnings } = table;
+        for warning in warnings {
+            eprintln!("Warning: {}", printable(&warning));
         }
         definitions += &definition;
         definitions.push('\n');
     }
-    engine.define(&definitions).await
+    engine.define(&definitions).await?;
+    Ok(existing)
+}
+
+/// Explains a table that DuckDB lacks.
+fn as_topic(error: anyhow::Error, existing: &[String]) -> anyhow::Error {
+    let Some(UnknownTable(name)) = error.downcast_ref() else { return error };
+    let shown = printable(name);
+    if let Some(topic) = existing.iter().find(|topic| topic.eq_ignore_ascii_case(name)) {
+        return anyhow!("the topic {topic} was not read; name it with --topic {topic}");
+    }
+    match did_you_mean(name, existing.iter().map(String::as_str)) {
+        Some(hint) => anyhow!("there is no topic {shown}{hint}"),
+        None => anyhow!(
+            "there is no topic {shown} (\"ottla topics list\" shows those that you may see)"
+        ),
+    }
 }
 
 fn with_advice(error: SqlError) -> anyhow::Error {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use clap::Parser;
 use ottla_client::cluster::Isolation;
 use ottla_client::consumer::Position;
-use ottla_client::membership::GroupProtocol;
+use ottla_client::membership::{Assignor, GroupProtocol};
 use ottla_client::units::{duration_ms, size_bytes};
 use ottla_common::clock::wall_time_ms;
 use ottla_common::shutdown::signalled;
@@ -20,7 +20,7 @@ use super::client_options::CommonArguments;
 use crate::commands::consume::{
     GroupRole, Reading, Reset, Shown, Start, Topics, read, read_as_member,
 };
-use crate::output::{Output, misuse};
+use crate::output::{Output, misuse, warn_of};
 use crate::properties::Properties;
 use formatter::Formatter;
 
@@ -69,7 +69,8 @@ pub(crate) struct ConsoleConsumer {
     #[arg(long, conflicts_with = "partition")]
     group: Option<String>,
     /// A property of the consumer: group.id, group.protocol, group.instance.id, auto.offset.reset,
-    /// enable.auto.commit, isolation.level, max.partition.fetch.bytes, metadata.max.age.ms.
+    /// enable.auto.commit, isolation.level, max.partition.fetch.bytes, metadata.max.age.ms,
+    /// partition.assignment.strategy.
     #[arg(long, value_name = "KEY=VALUE")]
     command_property: Vec<String>,
     /// The old name of --command-property.
@@ -81,20 +82,25 @@ pub(crate) struct ConsoleConsumer {
     /// The class that reads values, one of Kafka's own.
     #[arg(long)]
     value_deserializer: Option<String>,
-    /// The class that prints records: DefaultMessageFormatter or NoOpMessageFormatter.
+    /// The class that prints records: DefaultMessageFormatter, NoOpMessageFormatter, or one of
+    /// Kafka's for the internal topics, such as OffsetsMessageFormatter.
     #[arg(long)]
     formatter: Option<String>,
     /// Leave out a record that cannot be printed instead of stopping.
     #[arg(long)]
     skip_message_on_error: bool,
+    /// Print shutdown_complete at the end, for Kafka's system tests.
+    #[arg(long)]
+    enable_systest_events: bool,
 }
 
 /// The properties of the consumer that this tool reads.
 const CONSUMER_KEYS: [&str; 4] = [RESET, "isolation.level", FETCH_BYTES, METADATA_AGE];
 /// Those that it reads in a group.
-const GROUP_KEYS: [&str; 4] =
-    ["enable.auto.commit", "group.id", "group.instance.id", "group.protocol"];
+const GROUP_KEYS: [&str; 5] =
+    ["enable.auto.commit", "group.id", "group.instance.id", "group.protocol", ASSIGNORS];
 
+const ASSIGNORS: &str = "partition.assignment.strategy";
 const FETCH_BYTES: &str = "max.partition.fetch.bytes";
 const METADATA_AGE: &str = "metadata.max.age.ms";
 const RESET: &str = "auto.offset.reset";
@@ -148,7 +154,9 @@ pub(crate) async fn run(arguments: &ConsoleConsumer) -> anyhow::Result<()> {
         eprintln!("No message arrived for {} ms", arguments.timeout_ms.unwrap_or_default());
     }
     eprintln!("Processed a total of {} messages", count.get());
-    done.map(drop)
+    done?;
+    let output = Output { json: false };
+    if arguments.enable_systest_events { output.line("shutdown_complete") } else { Ok(()) }
 }
 
 /// The group, if `--group` or the property `group.id` names one. The default protocol is classic,
@@ -170,7 +178,20 @@ fn group(
     let protocol: GroupProtocol = protocol.parse().map_err(misuse)?;
     let instance_id = properties.get("group.instance.id");
     let commits = properties.is_true("enable.auto.commit", true);
-    Ok(Some(GroupRole { instance_id, commits, ..GroupRole::new(&group, Some(protocol)) }))
+    let mut role = GroupRole { instance_id, commits, ..GroupRole::new(&group, Some(protocol)) };
+    if let Some(names) = properties.get(ASSIGNORS) {
+        let advice = "with group.protocol=consumer the broker assigns the partitions";
+        warn_of(ASSIGNORS, protocol == GroupProtocol::Consumer, advice);
+        role.assignors = names.split(',').map(assignor).collect::<anyhow::Result<_>>()?;
+    }
+    Ok(Some(role))
+}
+
+fn assignor(name: &str) -> anyhow::Result<Assignor> {
+    let offered = "Kafka's RangeAssignor, RoundRobinAssignor, StickyAssignor and \
+                   CooperativeStickyAssignor are";
+    let refusal = || misuse(format!("{ASSIGNORS}: {name:?} is not offered; {offered}"));
+    Assignor::named(name.trim()).ok_or_else(refusal)
 }
 
 fn consumer_properties(arguments: &ConsoleConsumer) -> anyhow::Result<Properties> {

@@ -68,6 +68,9 @@ pub(crate) struct ConsoleProducer {
     /// The time between two attempts to send a message, in milliseconds.
     #[arg(long, value_parser = duration_ms)]
     retry_backoff_ms: Option<u64>,
+    /// How often to look for new partitions and leaders, in milliseconds.
+    #[arg(long, value_parser = duration_ms)]
+    metadata_expiry_ms: Option<u64>,
     /// How long to wait for room in the buffer, in milliseconds.
     #[arg(long, default_value_t = 60_000, value_parser = duration_ms)]
     max_block_ms: u64,
@@ -158,6 +161,7 @@ fn producer_properties(arguments: &ConsoleProducer) -> anyhow::Result<Properties
         ("buffer.memory", text(arguments.max_memory_bytes)),
         ("compression.type", arguments.compression_codec.clone()),
         ("linger.ms", text(arguments.timeout)),
+        ("metadata.max.age.ms", text(arguments.metadata_expiry_ms)),
         ("retry.backoff.ms", text(arguments.retry_backoff_ms)),
     ];
     let flags = flags.into_iter().filter_map(|(key, value)| Some(format!("{key}={}", value?)));

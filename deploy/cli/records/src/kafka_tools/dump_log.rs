@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Parser;
 
-use crate::commands::log::{DumpOptions, IndexDump, dump_files};
+use crate::commands::log::{DumpOptions, IndexDump, InternalTopic, dump_files};
 use crate::output::{Output, misuse, refuse};
 
 /// Print the batches of log segments and the entries of their indexes.
@@ -41,6 +41,15 @@ pub(crate) struct DumpLog {
     /// Decoder of the values; only StringDecoder is supported. Implies --print-data-log.
     #[arg(long, value_name = "CLASS", num_args = 0..=1, default_missing_value = STRING_DECODER)]
     value_decoder_class: Option<String>,
+    /// Print the records as those of __consumer_offsets.
+    #[arg(long, group = "decoder")]
+    offsets_decoder: bool,
+    /// Print the records as those of __transaction_state.
+    #[arg(long, group = "decoder")]
+    transaction_log_decoder: bool,
+    /// Print the records as those of __share_group_state.
+    #[arg(long, group = "decoder")]
+    share_group_state_decoder: bool,
 }
 
 const STRING_DECODER: &str = "org.apache.kafka.tools.api.StringDecoder";
@@ -53,7 +62,14 @@ impl DumpLog {
         refuse("--max-message-size", self.max_message_size.is_some(), advice)?;
         check_decoder("--key-decoder-class", self.key_decoder_class.as_deref())?;
         check_decoder("--value-decoder-class", self.value_decoder_class.as_deref())?;
+        let decoders = [
+            self.offsets_decoder.then_some(InternalTopic::Offsets),
+            self.transaction_log_decoder.then_some(InternalTopic::Transactions),
+            self.share_group_state_decoder.then_some(InternalTopic::ShareState),
+        ];
+        let internal = decoders.into_iter().flatten().next();
         let contents = self.print_data_log
+            || internal.is_some()
             || self.key_decoder_class.is_some()
             || self.value_decoder_class.is_some();
         let is_unused = self.skip_record_metadata && !contents && !self.deep_iteration;
@@ -64,6 +80,7 @@ impl DumpLog {
             records: self.deep_iteration || contents,
             contents,
             record_metadata: !self.skip_record_metadata,
+            internal,
             max_bytes: self.max_bytes,
             index: match (self.index_sanity_check, self.verify_index_only) {
                 (true, _) => IndexDump::SanityCheck,

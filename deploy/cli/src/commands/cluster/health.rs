@@ -8,7 +8,7 @@ use ottla_client::admin::Admin;
 use ottla_client::units;
 use ottla_common::quantities::count_of;
 use ottla_common::text::with_causes;
-use ottla_operations::health::{ANSWER_TIMEOUT, HealthProblem, HealthReport};
+use ottla_operations::health::{ANSWER_TIMEOUT, HealthProblem, HealthReport, coordinator_problems};
 use serde_json::json;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -18,6 +18,8 @@ use crate::output::{Color, Misuse, Output, client_error, paint, printable};
 /// How many problems are printed for people.
 const PRINTED_MAX: usize = 20;
 const CHECK_PAUSE: Duration = Duration::from_secs(1);
+const WAITING_BROKERS: &str = " (a broker serves only once the coordinators do, and a new ensemble \
+                               needs all its members; see \"ottla coordinator status\")";
 
 #[derive(Args, Debug)]
 pub(crate) struct HealthArguments {
@@ -31,6 +33,10 @@ pub(crate) struct HealthArguments {
     /// Expect this many brokers. Without it, a stopped broker that has no replicas is not missed.
     #[arg(long, value_name = "COUNT")]
     brokers: Option<usize>,
+    /// Expect all coordinators to work too, as before stopping one. Without it, a coordinator that
+    /// is down is a warning.
+    #[arg(long)]
+    ensemble: bool,
 }
 
 pub(crate) async fn run(context: &Context, arguments: &HealthArguments) -> anyhow::Result<()> {
@@ -38,16 +44,30 @@ pub(crate) async fn run(context: &Context, arguments: &HealthArguments) -> anyho
     let (mut admin, mut awaited) = (None, String::new());
     loop {
         let check = check(context, &mut admin, arguments.brokers.unwrap_or(0));
-        let report = announced(|| "all brokers to answer".to_owned(), check).await?;
-        let Some(first) = report.problems.first() else { return print(context.output, &report) };
-        if !arguments.wait || began.elapsed() >= limit {
+        let mut report = announced(|| "all brokers to answer".to_owned(), check).await?;
+        let is_last = !arguments.wait || began.elapsed() >= limit;
+        let mut warnings = Vec::new();
+        if let Some(admin) = &admin
+            && (report.problems.is_empty() || is_last && report.brokers > 0)
+        {
+            let asking = coordinator_problems(admin);
+            warnings = announced(|| "the coordinators to answer".to_owned(), asking).await;
+        }
+        if arguments.ensemble {
+            report.problems.append(&mut warnings);
+        }
+        // Without the flag, the verdict claims nothing about the coordinators.
+        warnings.retain(|warning| *warning != HealthProblem::CoordinatorsUnknown);
+        let Some(first) = report.problems.first() else {
+            return print(context.output, &report, &warnings);
+        };
+        if is_last {
             // A reader that has left, such as `head`, must not turn this into a success.
-            let _ = print(context.output, &report);
+            let _ = print(context.output, &report, &warnings);
             let waited = format!(" after {} s", began.elapsed().as_secs());
-            anyhow::bail!(
-                "the cluster is not healthy{}",
-                if arguments.wait { &waited } else { "" }
-            );
+            let waited = if arguments.wait { waited.as_str() } else { "" };
+            let advice = if report.brokers == 0 { WAITING_BROKERS } else { "" };
+            anyhow::bail!("the cluster is not healthy{waited}{advice}");
         }
         let waiting = match report.problems.len() - 1 {
             0 => first.to_string(),
@@ -82,7 +102,7 @@ async fn check(
     Ok(HealthReport::read(admin, brokers).await)
 }
 
-fn print(output: Output, report: &HealthReport) -> anyhow::Result<()> {
+fn print(output: Output, report: &HealthReport, warnings: &[HealthProblem]) -> anyhow::Result<()> {
     let HealthReport { brokers, partitions, problems } = report;
     if output.json {
         let object =
@@ -92,7 +112,11 @@ fn print(output: Output, report: &HealthReport) -> anyhow::Result<()> {
             "brokers": brokers,
             "partitions": partitions,
             "problems": problems.iter().map(object).collect::<Vec<_>>(),
+            "warnings": warnings.iter().map(object).collect::<Vec<_>>(),
         }));
+    }
+    for warning in warnings {
+        eprintln!("Warning: {}; stop no other coordinator", printable(&warning.to_string()));
     }
     if problems.is_empty() {
         let (brokers, partitions) =

@@ -108,6 +108,14 @@ pub(crate) async fn status(context: &Context) -> anyhow::Result<()> {
     let statuses = ensemble.statuses().await;
     print_statuses(context.output, &statuses)?;
     print_missing(&ensemble);
+    if statuses.iter().all(|status| status.leader_id.is_none()) {
+        let is_new = statuses.iter().all(|status| status.zxid == Zxid(0));
+        let need = match is_new {
+            true => "a new ensemble starts only once all its members run",
+            false => "it needs a majority of its members",
+        };
+        eprintln!("The ensemble has no leader, so it serves no broker: {need}");
+    }
     for status in &statuses {
         if let Some(failure) = &status.figures.failure {
             eprintln!("Member {} accepts no more changes: {failure}", status.member_id);

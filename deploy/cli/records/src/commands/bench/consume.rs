@@ -36,13 +36,13 @@ pub(crate) async fn run(
     cluster: &Cluster,
     arguments: &BenchConsumeArguments,
     idle_timeout: Duration,
+    counters: Arc<Counters>,
 ) -> anyhow::Result<Summary> {
     let topic = cluster.topic(&arguments.topic).await?;
     let connections = positive("--connections", arguments.connections)?;
     let in_flight = positive("--in-flight", arguments.in_flight)?;
     // `false`: connections share no partitions, so each record is read once.
     let leaders = leader_connections::open(cluster, &topic, connections, false).await?;
-    let counters = Arc::new(Counters::default());
     let mut readers = Vec::new();
     for leader in leaders.iter().flat_map(|leader| leader.split(in_flight)) {
         let offsets = first_offsets(&leader, &topic).await?;

@@ -1,12 +1,16 @@
 //! The batches of a benchmark, built before it starts so that it measures the broker. Only fields
 //! that must differ from batch to batch are patched while it runs.
 
+use std::sync::Arc;
+
 use anyhow::Context;
 use bytes::{Bytes, BytesMut};
 use ottla_common::clock;
 use ottla_protocol::compression::Compression;
 use ottla_protocol::record_batch::{BATCH_HEADER_SIZE, BatchHeader, checksum, set_crc};
 use ottla_protocol::records::{BatchBuilder, BatchOptions};
+
+use super::payloads::Payloads;
 
 /// The number of different batches, so that compression gets varied data.
 const DISTINCT_BATCHES: usize = 8;
@@ -26,6 +30,8 @@ pub(crate) struct LoadOptions {
 pub(crate) struct Load {
     batches: Vec<Bytes>,
     options: LoadOptions,
+    /// With them, each batch is built when it is sent.
+    payloads: Option<Arc<Payloads>>,
 }
 
 /// The identity of an idempotent producer.
@@ -36,11 +42,14 @@ pub(crate) struct ProducerIdentity {
 }
 
 impl Load {
-    pub(crate) fn build(options: LoadOptions) -> anyhow::Result<Self> {
+    pub(crate) fn build(
+        options: LoadOptions,
+        payloads: Option<Arc<Payloads>>,
+    ) -> anyhow::Result<Self> {
         let mut random = fastrand::Rng::with_seed(options.seed);
-        let build = |_| build_batch(options, options.batch_records, &mut random);
+        let build = |_| build_batch(options, options.batch_records, &mut letters(&mut random));
         let batches = (0..DISTINCT_BATCHES).map(build).collect::<anyhow::Result<_>>()?;
-        Ok(Self { batches, options })
+        Ok(Self { batches, options, payloads })
     }
 
     pub(crate) fn batch_records(&self) -> usize {
@@ -55,10 +64,13 @@ impl Load {
         records: usize,
         identity: Option<(ProducerIdentity, i32)>,
     ) -> anyhow::Result<Bytes> {
-        let batch = if records == self.options.batch_records {
+        let batch = if let Some(payloads) = &self.payloads {
+            build_batch(self.options, records, &mut |value| payloads.draw(value))?
+        } else if records == self.options.batch_records {
             self.batches.get(turn % self.batches.len()).cloned().unwrap_or_default()
         } else {
-            build_batch(self.options, records, &mut fastrand::Rng::with_seed(self.options.seed))?
+            let mut random = fastrand::Rng::with_seed(self.options.seed);
+            build_batch(self.options, records, &mut letters(&mut random))?
         };
         let Some((producer, sequence)) = identity else { return Ok(batch) };
         let mut header = BatchHeader::parse(&batch)?;
@@ -73,18 +85,22 @@ impl Load {
     }
 }
 
+/// Capital letters, as Kafka's own tool sends: they compress to about 60 %.
+fn letters(random: &mut fastrand::Rng) -> impl FnMut(&mut Vec<u8>) {
+    |value| value.fill_with(|| random.u8(b'A'..=b'Z'))
+}
+
 fn build_batch(
     options: LoadOptions,
     records: usize,
-    random: &mut fastrand::Rng,
+    fill: &mut dyn FnMut(&mut Vec<u8>),
 ) -> anyhow::Result<Bytes> {
     let mut value = vec![0; options.record_bytes];
     let batch = BatchOptions { compression: options.compression, ..BatchOptions::default() };
     let mut builder = BatchBuilder::with_capacity(batch, records * (options.record_bytes + 16));
     let now = clock::wall_time_ms();
     for _ in 0..records {
-        // Capital letters, as Kafka's own tool sends: they compress to about 60 %.
-        value.fill_with(|| random.u8(b'A'..=b'Z'));
+        fill(&mut value);
         builder.append(now, None, Some(&value), &[]).context("cannot build a batch")?;
     }
     builder.build().context("cannot build a batch")
@@ -104,7 +120,7 @@ mod tests {
             compression: Compression::Lz4,
             seed: 1,
         };
-        let load = Load::build(options).unwrap();
+        let load = Load::build(options, None).unwrap();
         let plain = RecordBatch::parse_one(load.batch(3, 7, None).unwrap()).unwrap();
         plain.validate().unwrap();
         assert_eq!((plain.header.records_count, plain.header.producer_id), (7, -1));

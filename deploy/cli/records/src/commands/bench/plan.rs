@@ -6,6 +6,7 @@ use std::time::Duration;
 use ottla_client::cluster::Cluster;
 use ottla_client::producer::{Acks, ProducerOptions};
 
+use super::payloads::Payloads;
 use super::report::{Counters, Summary};
 use super::transactions::{CommitArguments, CommitInterval};
 use super::{
@@ -20,6 +21,9 @@ pub(crate) struct ProducePlan {
     pub topic: String,
     pub records: u64,
     pub record_bytes: usize,
+    /// In place of random letters of that size.
+    pub payloads: Option<Arc<Payloads>>,
+    pub seed: u64,
     /// Records per second; 0 for no limit.
     pub rate: u64,
     /// `acks`, `batch.size`, `linger.ms`, `compression.type`, …
@@ -49,7 +53,10 @@ impl ProducePlan {
             },
             extent: ExtentArguments { records: Some(self.records), duration: None },
             send: SendArguments {
-                record_size: self.record_bytes,
+                record_size: self
+                    .payloads
+                    .as_ref()
+                    .map_or(self.record_bytes, |it| it.usual_bytes()),
                 acks,
                 batch_size: options.batch_bytes,
                 linger_ms: options.linger_ms,
@@ -57,7 +64,8 @@ impl ProducePlan {
                 idempotent: options.idempotent,
                 rate: self.rate,
                 in_flight: options.in_flight_max,
-                seed: 0,
+                seed: self.seed,
+                payloads: self.payloads.clone(),
             },
             connections: 1,
             timeline: false,
@@ -83,7 +91,11 @@ pub(crate) struct ConsumePlan {
 }
 
 impl ConsumePlan {
-    pub(crate) async fn run(&self, cluster: &Cluster) -> anyhow::Result<Summary> {
+    pub(crate) async fn run(
+        &self,
+        cluster: &Cluster,
+        counters: Arc<Counters>,
+    ) -> anyhow::Result<Summary> {
         let arguments = BenchConsumeArguments {
             topic: self.topic.clone(),
             extent: ExtentArguments { records: Some(self.records), duration: None },
@@ -94,6 +106,6 @@ impl ConsumePlan {
             follow: false,
             no_check: false,
         };
-        consume::run(cluster, &arguments, self.idle_timeout).await
+        consume::run(cluster, &arguments, self.idle_timeout, counters).await
     }
 }

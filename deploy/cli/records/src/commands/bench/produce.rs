@@ -47,7 +47,7 @@ pub(crate) async fn run(
         leader_connections::open(cluster, &topic, positive("--connections", *connections)?, true)
             .await?;
     positive("--in-flight", send.in_flight)?;
-    let load = Arc::new(Load::build(load_options(send, leaders.len()))?);
+    let load = Arc::new(Load::build(load_options(send, leaders.len()), send.payloads.clone())?);
 
     let extent = arguments.extent_or_default();
     let pause = (send.rate > 0).then(|| {

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressStyle};
-use ottla_common::latencies::Percentiles;
+use ottla_common::latencies::{Latencies, Percentiles};
 use ottla_common::quantities::{count_text, size_text};
 use ottla_common::tasks;
 use parking_lot::Mutex;
@@ -23,6 +23,17 @@ pub(crate) struct Counters {
     pub bytes: AtomicU64,
     /// Since the last [`Counters::take_window`].
     window: Mutex<WindowSums>,
+    warmup_records: u64,
+    /// Without a warm-up, it stays empty.
+    steady: Mutex<Steady>,
+}
+
+/// What has happened after the warm-up.
+#[derive(Debug, Default)]
+struct Steady {
+    /// The end of the warm-up, and the last acknowledgement.
+    times: Option<(Instant, Instant)>,
+    latencies: Latencies,
 }
 
 #[derive(Debug, Default)]
@@ -41,9 +52,28 @@ pub(crate) struct Window {
 }
 
 impl Counters {
+    pub(crate) fn with_warmup(warmup_records: u64) -> Self {
+        Self { warmup_records, ..Self::default() }
+    }
+
     pub(crate) fn add(&self, records: u64, bytes: u64) {
-        self.records.fetch_add(records, Ordering::Relaxed);
+        let before = self.records.fetch_add(records, Ordering::Relaxed);
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
+        if self.warmup_records > 0 {
+            let (mut steady, now) = (self.steady.lock(), Instant::now());
+            let began = steady.times.filter(|_| before + records > self.warmup_records);
+            steady.times = Some((began.map_or(now, |(began, _)| began), now));
+        }
+    }
+
+    /// The records since the warm-up; `None` without one.
+    pub(crate) fn after_warmup(&self) -> Option<Summary> {
+        let (steady, records) = (self.steady.lock(), self.records.load(Ordering::Relaxed));
+        let (began, ended) = steady.times?;
+        let records = records.saturating_sub(self.warmup_records);
+        let counters = Self { records: records.into(), ..Self::default() };
+        let summary = Summary::new("produce", ended - began, &counters, Value::Null);
+        Some(summary.with_latency("acknowledged_after", steady.latencies.percentiles()))
     }
 
     /// Adds the latency of records that were acknowledged together.
@@ -53,6 +83,15 @@ impl Counters {
         window.records += records;
         window.latency_ms += latency_ms * records as f64;
         window.latency_max_ms = window.latency_max_ms.max(latency_ms);
+        let beyond = self.records.load(Ordering::Relaxed).saturating_sub(self.warmup_records);
+        if self.warmup_records > 0 && beyond > 0 {
+            let mut steady = self.steady.lock();
+            steady.latencies.add(latency, records.min(beyond));
+            // The request that ends the warm-up has been under way since before its answer.
+            if let Some((began, ended)) = &mut steady.times {
+                *began = (*began).min(*ended - latency);
+            }
+        }
     }
 
     /// Returns the count and latency of the records since the previous call, and resets them.

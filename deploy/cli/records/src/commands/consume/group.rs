@@ -4,32 +4,38 @@
 //! a failed write records may be printed again, and none is skipped.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{BufWriter, Write};
+use std::io::Write;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use ottla_client::admin::Admin;
 use ottla_client::cluster::Cluster;
 use ottla_client::consumer::Position;
-use ottla_client::membership::{GroupProtocol, HeartbeatResult, Membership, MembershipOptions};
-use ottla_common::kafka_client::{ClientError, ClientOptions, Connection};
+use ottla_client::membership::{
+    Assignor, GroupProtocol, HeartbeatResult, Membership, MembershipOptions,
+};
+use ottla_common::kafka_client::{ClientError, Connection};
 use ottla_common::quantities::count_of;
 use ottla_common::shutdown::signalled;
 use ottla_common::types::TopicPartition;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout, timeout_at};
 
+use super::backlog::{Backlog, Piece};
+use super::group_coordinator::GroupCoordinator;
 use super::partitions::Partitions;
+use super::printer::Printer;
 use super::subscription::{self, Subscription};
-use super::{Finished, Reading, Shown, Start, pipe, print};
+use super::{Finished, Reading, Shown, Start, pipe};
 use crate::output::{misuse, printable};
 use crate::waiting::{SILENCE_MAX, announce, announced};
 
 const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
 /// How long --exit-at-end waits for an assignment.
 const ASSIGNMENT_TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a commit waits for the reader of a pipe. Heartbeats wait as long.
+/// How long a commit waits for the reader of a pipe, and a signal for the output.
 const PIPE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often in a row. A program may read the pipe only after this one has ended.
 const PIPE_WAITS_MAX: u32 = 5;
@@ -39,10 +45,14 @@ struct Reader<'a> {
     reading: &'a Reading,
     role: GroupRole,
     member: Membership,
+    coordinator: GroupCoordinator,
     subscription: Subscription<'a>,
     /// The topics with which the member has joined.
     subscribed: Vec<String>,
     partitions: Partitions<'a>,
+    backlog: Backlog,
+    printer: Printer,
+    finished: Finished,
     /// Whether `warn_of_start` has run.
     has_warned: bool,
     /// The offsets after records that are written, but may still be in a pipe.
@@ -67,18 +77,29 @@ pub(crate) struct GroupRole {
     pub group: String,
     /// `None`: the consumer protocol (KIP-848) if the broker offers it, or else the classic one.
     pub protocol: Option<GroupProtocol>,
+    /// For the classic protocol.
+    pub assignors: Vec<Assignor>,
     /// The name of a static member (KIP-345).
     pub instance_id: Option<String>,
     /// Whether to commit the offsets of printed records.
     pub commits: bool,
     /// Whether to commit records only once the reader of standard output, a pipe, has them.
     pub follows_pipe: bool,
+    /// Gets the time that the first join took.
+    pub join_time: Arc<OnceLock<Duration>>,
 }
 
 impl GroupRole {
     pub(crate) fn new(group: &str, protocol: Option<GroupProtocol>) -> Self {
-        let group = group.to_owned();
-        Self { group, protocol, instance_id: None, commits: true, follows_pipe: false }
+        Self {
+            group: group.to_owned(),
+            protocol,
+            assignors: Assignor::ALL.into(),
+            instance_id: None,
+            commits: true,
+            follows_pipe: false,
+            join_time: Arc::default(),
+        }
     }
 }
 
@@ -94,11 +115,12 @@ pub(crate) async fn read(
         return Err(misuse("--offset -N cannot be used with --group"));
     }
     let subscription = Subscription::open(cluster, reading).await?;
-    let connection = connect(cluster, &role.group).await?;
+    let (coordinator, connection) = connect(cluster, reading, &role.group).await?;
     let offers = connection.version_of::<ConsumerGroupHeartbeatRequest>(i16::MAX).is_ok();
     let usual = if offers { GroupProtocol::Consumer } else { GroupProtocol::Classic };
     let protocol = role.protocol.unwrap_or(usual);
     let options = MembershipOptions {
+        assignors: role.assignors.clone(),
         instance_id: role.instance_id.clone(),
         ..MembershipOptions::new(&role.group, Vec::new(), protocol)
     };
@@ -107,9 +129,13 @@ pub(crate) async fn read(
         reading,
         role: GroupRole { protocol: Some(protocol), ..role },
         member: Membership::new(cluster.clone(), connection, options),
+        coordinator,
         subscription,
         subscribed: Vec::new(),
         partitions: Partitions::new(cluster, reading),
+        backlog: Backlog::default(),
+        printer: Printer::new()?,
+        finished: Finished::default(),
         has_warned: false,
         written: BTreeMap::new(),
         is_reader_slow: false,
@@ -120,52 +146,49 @@ pub(crate) async fn read(
         committed_at: Instant::now(),
         heartbeat_at: Instant::now(),
     };
-    let mut finished = Finished::default();
     let done = tokio::select! {
-        done = reader.run(&mut finished, write) => done,
+        done = reader.run(write) => done,
         stopped = signalled() => stopped.map_err(Into::into),
         never = subscription::refresh(cluster, reading) => match never {},
     };
     // Leave in any case, so that the group need not wait for the session timeout.
-    let left = tokio::time::timeout(LEAVE_TIMEOUT, reader.leave()).await;
+    let left = timeout(LEAVE_TIMEOUT, reader.leave()).await;
     done?;
     if let Ok(left) = left {
         left?;
     }
-    Ok(finished)
+    Ok(reader.finished)
 }
 
-/// Connects to the group coordinator.
-async fn connect(cluster: &Cluster, group: &str) -> Result<Connection, ClientError> {
-    let admin = Admin::new(cluster.clone());
-    // JoinGroup is answered when all members have joined, which may take the rebalance timeout.
-    let request_timeout_ms = 330_000;
-    let options = ClientOptions { request_timeout_ms, ..cluster.options().client.clone() };
-    cluster
-        .retry(async || {
-            let found = admin.group_coordinator(group).await?;
-            let metadata = cluster.metadata();
-            let node = metadata.brokers.get(&found);
-            let node = node.ok_or(ClientError::UnknownBroker { broker: found.0 })?;
-            Connection::connect(&node.address(), &options).await
-        })
-        .await
+/// Waits for the group's coordinator: without an end, unless the reading has one.
+async fn connect(
+    cluster: &Cluster,
+    reading: &Reading,
+    group: &str,
+) -> Result<(GroupCoordinator, Connection), ClientError> {
+    let began = Instant::now();
+    let waits =
+        || reading.end.is_none() && reading.idle_timeout.is_none_or(|it| began.elapsed() < it);
+    loop {
+        match GroupCoordinator::connect(cluster, group).await {
+            Err(error) if error.is_retriable() && waits() => tokio::time::sleep(RETRY_PAUSE).await,
+            connected => return connected,
+        }
+    }
 }
 
 impl Reader<'_> {
     async fn run(
         &mut self,
-        finished: &mut Finished,
         mut write: impl FnMut(&mut dyn Write, &Shown<'_>) -> std::io::Result<()>,
     ) -> anyhow::Result<()> {
-        let mut to = BufWriter::with_capacity(1 << 20, std::io::stdout().lock());
         let began = Instant::now();
         self.join().await?;
-        finished.join_time = began.elapsed();
+        self.role.join_time.get_or_init(|| began.elapsed());
         self.partitions.restart_timeout();
         let left_max = self.reading.records_max.unwrap_or(u64::MAX);
         let mut may_announce = true;
-        while finished.records < left_max && !self.partitions.is_at_end() {
+        while self.finished.records < left_max && !self.partitions.is_at_end() {
             self.follow().await?;
             if Instant::now() >= self.heartbeat_at {
                 self.heartbeat().await?;
@@ -178,30 +201,60 @@ impl Reader<'_> {
                     announce(&format!("group {} to assign partitions", self.role.group));
                 }
             }
-            let Some(fetched) = self.partitions.poll().await? else {
-                finished.timed_out = true;
-                break;
-            };
-            let mut reached = BTreeMap::new();
-            for partition in &fetched {
-                let (name, left) = (&partition.partition, left_max - finished.records);
-                // A later fetch must not commit past records that the limit has cut off.
-                if left > 0 {
-                    let end = self.partitions.end(name);
-                    let (printed, next) = print(partition, end, left, &mut to, &mut write)?;
-                    finished.records += printed;
-                    reached.insert(name.clone(), next);
+            if self.backlog.is_empty() {
+                let Some(fetched) = self.partitions.poll().await? else {
+                    self.finished.timed_out = true;
+                    break;
+                };
+                for partition in fetched {
+                    let end = self.partitions.end(&partition.partition);
+                    self.backlog.add(partition, end);
                 }
             }
-            // The offsets count only after the flush: leaving the group commits, also on an error.
-            to.flush()?;
-            self.written.append(&mut reached);
+            let left = left_max - self.finished.records;
+            let pieces = self.backlog.take(self.printer.portion_bytes, left, &mut write)?;
+            if !pieces.is_empty() {
+                self.print(pieces).await?;
+            }
             if self.committed_at.elapsed() >= COMMIT_INTERVAL {
                 self.until_arrived().await?;
                 self.commit().await?;
             }
         }
         self.until_arrived().await
+    }
+
+    /// Stays in the group while the output blocks. A rebalance waits, so that these records are
+    /// committed before another member gets their partitions.
+    async fn print(&mut self, pieces: Vec<Piece>) -> anyhow::Result<()> {
+        self.printer.start(pieces);
+        let (mut due, mut has_waited) = (HeartbeatResult::Steady, false);
+        let pieces = loop {
+            if let Ok(written) = timeout_at(self.heartbeat_at, self.printer.finish()).await {
+                break written?;
+            }
+            match self.coordinator.watching(self.member.keep_alive()).await {
+                Ok(result) => due = due.max(result),
+                Err(error) => self.recover(error).await?,
+            }
+            self.plan_heartbeat();
+            has_waited = true;
+        };
+        self.count(pieces);
+        if has_waited {
+            // The group may still wait for the member to confirm its assignment.
+            self.heartbeat_at = Instant::now();
+        }
+        self.partitions.restart_timeout();
+        self.obey(due).await
+    }
+
+    /// Takes note of pieces that are written.
+    fn count(&mut self, pieces: Vec<Piece>) {
+        for Piece { partition, next_offset, records, .. } in pieces {
+            self.finished.records += records;
+            self.written.insert(partition, next_offset);
+        }
     }
 
     /// Stays in the group while the reader of a pipe takes what is written.
@@ -228,7 +281,7 @@ impl Reader<'_> {
     async fn confirm(&mut self) -> std::io::Result<bool> {
         if self.role.follows_pipe && !self.written.is_empty() {
             let patience = if self.is_reader_slow { Duration::ZERO } else { PIPE_TIMEOUT };
-            match tokio::time::timeout(patience, pipe::until_read()).await {
+            match timeout(patience, pipe::until_read()).await {
                 Ok(read) => read?,
                 Err(_) if self.is_reader_slow => {}
                 Err(_) => return Ok(false),
@@ -267,26 +320,37 @@ impl Reader<'_> {
         self.subscribed = self.subscription.topics();
         self.member.subscribe(self.subscribed.clone());
         let subject = format!("group {} to rebalance", self.role.group);
-        while let Err(error) = announced(|| subject.clone(), self.member.join()).await {
-            self.recover(error).await?;
+        loop {
+            let joining = self.coordinator.watching(self.member.join());
+            match announced(|| subject.clone(), joining).await {
+                Ok(()) => return self.take().await,
+                Err(error) => self.recover(error).await?,
+            }
         }
-        self.take().await
     }
 
     async fn heartbeat(&mut self) -> anyhow::Result<()> {
         loop {
-            match self.member.heartbeat().await {
+            match self.coordinator.watching(self.member.heartbeat()).await {
                 Ok(HeartbeatResult::Steady) => break,
-                Ok(HeartbeatResult::Changed) => self.take().await?,
-                Ok(HeartbeatResult::Rejoin) => {
-                    self.commit().await?;
-                    return self.join().await;
-                }
+                Ok(HeartbeatResult::Rejoin) => return self.obey(HeartbeatResult::Rejoin).await,
+                Ok(changed) => self.obey(changed).await?,
                 Err(error) => self.recover(error).await?,
             }
         }
         self.plan_heartbeat();
         Ok(())
+    }
+
+    async fn obey(&mut self, result: HeartbeatResult) -> anyhow::Result<()> {
+        match result {
+            HeartbeatResult::Steady => Ok(()),
+            HeartbeatResult::Changed => self.take().await,
+            HeartbeatResult::Rejoin => {
+                self.commit().await?;
+                self.join().await
+            }
+        }
     }
 
     fn plan_heartbeat(&mut self) {
@@ -302,7 +366,7 @@ impl Reader<'_> {
         self.release(&assigned);
         if assigned.iter().any(|name| !self.partitions.contains(name)) {
             let committed = loop {
-                match self.member.committed().await {
+                match self.coordinator.watching(self.member.committed()).await {
                     Ok(committed) => break committed,
                     Err(error) => self.recover(error).await?,
                 }
@@ -344,6 +408,7 @@ impl Reader<'_> {
         for name in self.partitions.names().iter().filter(|name| !kept.contains(name)) {
             self.partitions.remove(name);
         }
+        self.backlog.retain(|name| kept.contains(name));
         self.written.retain(|name, _| kept.contains(name));
         self.next.retain(|name, _| kept.contains(name));
         self.committed.retain(|name, _| kept.contains(name));
@@ -368,7 +433,7 @@ impl Reader<'_> {
         if news.is_empty() || !self.role.commits {
             return Ok(());
         }
-        match self.member.commit(&news).await {
+        match self.coordinator.watching(self.member.commit(&news)).await {
             Ok(()) => {
                 self.last_commits.extend(news.clone());
                 self.committed.extend(news);
@@ -392,12 +457,17 @@ impl Reader<'_> {
         }
         tracing::debug!(%error, "looking for the group's coordinator");
         tokio::time::sleep(self.cluster.backoff().next(fastrand::f64())).await;
-        let connection = connect(self.cluster, &self.role.group).await?;
+        let connection;
+        (self.coordinator, connection) =
+            connect(self.cluster, self.reading, &self.role.group).await?;
         self.member.reconnect(connection);
         Ok(())
     }
 
     async fn leave(&mut self) -> anyhow::Result<()> {
+        if let Ok(Ok(pieces)) = timeout(PIPE_TIMEOUT, self.printer.finish()).await {
+            self.count(pieces);
+        }
         let committed = self.commit().await;
         let left = self.member.leave().await;
         committed?;

@@ -104,7 +104,6 @@ async fn read_all(
     while finished.records < records_max {
         if !was_assigned && consumer.is_assigned() {
             (was_assigned, idle_since) = (true, Instant::now());
-            finished.join_time = began.elapsed();
         }
         if !was_assigned && began.elapsed() >= ANNOUNCE_AFTER && std::mem::take(&mut may_announce) {
             announce(&format!("group {} to assign partitions", reading.group));

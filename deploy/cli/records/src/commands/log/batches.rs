@@ -185,6 +185,13 @@ fn record_line(header: &BatchHeader, record: &RecordView<'_>, options: DumpOptio
     }
     if header.is_control() {
         line += &control_text(record);
+    } else if let Some(topic) = options.internal {
+        let offset = record.offset;
+        line += &match topic.decode(record.key.unwrap_or_default(), record.value) {
+            Ok(Some(decoded)) => decoded.dumped(),
+            Ok(None) => format!(" key: Unknown record type at offset {offset}, skipping."),
+            Err(error) => format!(" key: Error at offset {offset}, skipping. {error}"),
+        };
     } else if options.contents {
         for (name, part) in [("key", record.key), ("payload", record.value)] {
             if let Some(bytes) = part {
@@ -270,6 +277,7 @@ mod tests {
             records: true,
             contents: true,
             record_metadata: true,
+            internal: None,
             max_bytes: 0,
             index: IndexDump::Print,
         };

@@ -6,6 +6,7 @@ use ottla_protocol::record_batch::TimestampType;
 
 use super::deserializer::Deserializer;
 use crate::commands::consume::Shown;
+use crate::commands::log::InternalTopic;
 use crate::output::misuse;
 use crate::properties::Properties;
 
@@ -32,17 +33,25 @@ const KEYS: [&str; 15] = [
 enum Kind {
     Default,
     NoOp,
+    /// The records of an internal topic whose type is within these two.
+    Internal(InternalTopic, i16, i16),
 }
 
 impl Kind {
     fn of_class(class: &str) -> anyhow::Result<Self> {
-        match class.rsplit('.').next() {
+        use InternalTopic::{Offsets, ShareState, Transactions};
+        match class.rsplit(['.', '$']).next() {
             Some("DefaultMessageFormatter") => Ok(Self::Default),
             Some("NoOpMessageFormatter") => Ok(Self::NoOp),
+            Some("OffsetsMessageFormatter") => Ok(Self::Internal(Offsets, 0, 1)),
+            Some("GroupMetadataMessageFormatter") => Ok(Self::Internal(Offsets, 2, 2)),
+            Some("ConsumerGroupMessageFormatter") => Ok(Self::Internal(Offsets, 3, 8)),
+            Some("ShareGroupMessageFormatter") => Ok(Self::Internal(Offsets, 10, 15)),
+            Some("TransactionLogMessageFormatter") => Ok(Self::Internal(Transactions, 0, 0)),
+            Some("ShareGroupStateMessageFormatter") => Ok(Self::Internal(ShareState, 0, 1)),
             _ => Err(misuse(format!(
-                "--formatter {class} is not offered; DefaultMessageFormatter and \
-                 NoOpMessageFormatter are, and \"ottla log dump\" prints the records of internal \
-                 topics"
+                "--formatter {class} is not offered; DefaultMessageFormatter, \
+                 NoOpMessageFormatter and Kafka's formatters for the internal topics are"
             ))),
         }
     }
@@ -102,10 +111,21 @@ impl Formatter {
     }
 
     pub(crate) fn write(&self, to: &mut dyn Write, shown: &Shown<'_>) -> io::Result<()> {
-        if self.kind == Kind::NoOp {
-            return Ok(());
-        }
         let record = &shown.record;
+        match (self.kind, record.key) {
+            (Kind::Default, _) => {}
+            (Kind::NoOp, _) | (Kind::Internal(..), None) => return Ok(()),
+            (Kind::Internal(topic, first, last), Some(key)) => {
+                let decoded = topic.decode(key, record.value).map_err(|error| {
+                    let text =
+                        format!("cannot read the record at offset {}: {error}", record.offset);
+                    io::Error::new(io::ErrorKind::InvalidData, text)
+                })?;
+                // Like Kafka's, it ends no line.
+                let wanted = decoded.filter(|it| (first..=last).contains(&it.kind));
+                return wanted.map_or(Ok(()), |it| to.write_all(it.formatted().as_bytes()));
+            }
+        }
         let mut first = true;
         let mut column = |to: &mut dyn Write| {
             let separator = if first { "" } else { self.key_separator.as_str() };
