@@ -122,6 +122,9 @@ pub struct Membership {
     tells_owned: bool,
     /// Whether a response with an assignment may have been lost (consumer protocol).
     may_have_missed: bool,
+    /// As the leader of a classic group: the partitions that it has found in the topics which only
+    /// other members read. Nobody else notices when they grow.
+    others_topics: BTreeMap<String, i32>,
     heartbeat_interval_ms: u64,
 }
 
@@ -138,6 +141,7 @@ impl Membership {
             assignment: Vec::new(),
             tells_owned: false,
             may_have_missed: false,
+            others_topics: BTreeMap::new(),
             heartbeat_interval_ms: 3_000,
         }
     }

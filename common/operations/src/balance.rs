@@ -15,7 +15,7 @@ use ottla_common::types::{BrokerId, TopicPartition};
 pub use self::execution::{Transfer, elect_preferred};
 use self::planner::{SizedPartition, Target};
 use super::OperationError;
-use super::drain::takes_replicas;
+use super::drain::{is_cordoned, takes_replicas};
 use super::reassignment::{Placed, Plan};
 use super::topics::{Partition, Topic, describe, leader};
 use ottla_client::admin::{Admin, OngoingReassignment};
@@ -59,6 +59,12 @@ impl Balance {
         let mut replicas = partitions(&topics).flat_map(|(_, each)| &each.replica_nodes);
         if let Some(id) = replicas.find(|id| !running.iter().any(|broker| broker.id == **id)) {
             return Err(OperationError::ReplicasOnStoppedBroker(BrokerId(*id)));
+        }
+        // The plan would empty its healthy directories too.
+        for broker in running.iter().filter(|broker| targets.iter().all(|it| it.id != broker.id)) {
+            if !is_cordoned(admin, BrokerId(broker.id)).await? {
+                return Err(OperationError::DirectoryOffline(BrokerId(broker.id)));
+            }
         }
         if let Some((topic, replication_factor)) = too_wide(&topics, &targets) {
             let brokers = targets.len();

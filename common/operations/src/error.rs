@@ -29,6 +29,8 @@ pub enum OperationError {
     TooFewUsableBrokers { topic: String, replication_factor: usize, brokers: usize },
     #[error("broker {0} has replicas and is down; start it, or drain it")]
     ReplicasOnStoppedBroker(BrokerId),
+    #[error("broker {0} has a log directory that is offline; repair it, or drain the broker")]
+    DirectoryOffline(BrokerId),
     #[error("{} partitions are being reassigned: {}; wait for them", .0.len(), first_names(.0))]
     StillMoving(Vec<TopicPartition>),
     #[error(

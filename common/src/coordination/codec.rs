@@ -38,6 +38,8 @@ pub enum CodecError {
     },
     #[error("it expects TLS; set coordinator.ssl.enable=true")]
     TlsAlert,
+    #[error("it speaks HTTP; name the port of a coordinator's listen")]
+    Http,
     #[error("invalid message: {0}")]
     Malformed(#[from] MessagePackError),
     #[error("unexpected bytes after the message")]
@@ -91,6 +93,7 @@ pub fn take_frame(
         return Err(match length {
             // How a TLS port answers plaintext.
             [0x15, 0x03, _, _] => CodecError::TlsAlert,
+            [b'H', b'T', b'T', b'P'] => CodecError::Http,
             _ => CodecError::TooLong { size, size_max: frame_size_max },
         });
     }

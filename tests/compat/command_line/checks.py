@@ -346,6 +346,51 @@ def tombstones_encodings_and_input_formats():
 
 
 @check
+def input_is_taken_as_it_is_meant():
+    create("meant")
+    produce("meant", "a:1\n\n \nb:2\n\n", "-K", ":")
+    says(ottla("produce", "meant", "--quiet", stdin="3\n\n4\r\n\r\n\n"), 0, "1 line without text")
+    assert read("meant", "-f") == ["1", "2", "3", "", "4"]
+    says(ottla("produce", "meant", "-K", ":", "--quiet", stdin="a;5\n"), 0, "without the key separator")
+    says(ottla("produce", "meant", "--timestamp-ms", "1767225600", stdin="6\n"), 0, "taken as seconds")
+    written = {"value": "7", "timestamp_ms": 1767225600, "headers": {"via": "web"}, "partition": 0.0}
+    produce("meant", f"{json.dumps(written)}\n{json.dumps({**written, 'offset': 0})}\n", "--input-format", "json")
+    assert read("meant", "--offset", "-3", "--format", "%T %h\\n") == ["1767225600000 ", "1767225600000 via=web", "1767225600 via=web"]
+
+
+@check
+def slips_are_named():
+    says(ottla("produce", "stat", stdin="a\n"), 1, '"stat" does not exist, and the brokers create none')
+    says(ottla("topics", "list", "-b", f"127.0.0.1:{HTTP_PORT}"), 1, "speaks HTTP")
+    says(ottla("coordinator", "status", "-c", ADDRESS), 1, "as a broker does")
+    says(ottla("coordinator", "status", "-c", f"127.0.0.1:{HTTP_PORT}"), 1, "speaks HTTP")
+    says(ottla("coordinator", "serve", "member.properties"), 2, "--config member.properties")
+    says(ottla("produce", "start", "--timestamp-ms", "7"), 0, "in 1970")
+    says(ottla("consume", "--topic", "start"), 2, "the topic needs no flag")
+    says(ottla("topics", "create", "slip", "--config", "retention.sm=7"), 1, 'did you mean "retention.ms"?')
+    says(ottla("topics", "create", "slip", "-r", "1", "--config", "min.insync.replicas=2"), 0, "accepts writes with 1 replica")
+    says(ottla("broker", "server.properties"), 2, "--config server.properties")
+    says(ottla("broker", "--config", file("member.properties", "id=1\ndata.dir=d\n")), 1, "a coordinator's file")
+    broker = file("server.properties", "node.id=9\nlog.dirs=nine\naudit.log.file=nowhere/audit\n")
+    says(ottla("coordinator", "serve", "--config", broker), 1, "a broker's file")
+    says(ottla("broker", "--config", broker, "--listen", "127.0.0.1:0", "--coordinators", NOBODY), 1, "audit.log.file")
+    says(run(*link("acls"), "--bootstrap-controller", ADDRESS), 1, "--bootstrap-controller is not offered")
+
+
+@check
+def performance_tools_take_payloads_and_report_intervals():
+    create("perf")
+    producer = [*link("producer-perf-test"), "--topic", "perf", "--throughput", "-1", "--num-records"]
+    assert lines(run(*producer, "3", "--payload-monotonic", "--warmup-records", "1"))[-1].startswith("2 steady state records sent")
+    lines(run(*producer, "50", "--payload-file", file("payloads", "one;two"), "--payload-delimiter", ";"))
+    values = read("perf", "-f")
+    assert values[:3] == ["0", "1", "2"] and set(values[3:]) == {"one", "two"}, values
+    for source in ["--topic", "perf"], ["--include", "per.", "--group", "perf"]:
+        detailed = lines(run(*link("consumer-perf-test"), *source, "--num-records", "53", "--show-detailed-stats", "--date-format", "'at'"))
+        assert detailed[0].startswith("time, threadId") and detailed[-1].split(", ")[:5:4] == ["at", "53"], detailed
+
+
+@check
 def files_of_offsets():
     create("sheet", "1,1")
     for text in "sheet;0;0\r\nsheet;1;0\r\n", "\ufefftopic\tpartition\toffset\nsheet\t0\t0\nsheet\t1\t0", "g,sheet,0,0,\ng,sheet,1,0,\n":

@@ -17,6 +17,7 @@ stop() { # The newest process first: consumers that leave a group need its broke
 }
 trap 'stop; cp "$work"/*.log "$keep" 2>/dev/null || true; rm -rf "$work"' EXIT
 "$kafka" fetch >/dev/null || exit $?
+command -v kcat >/dev/null || debian_packages kcat
 export KAFKA_TIER=1 KAFKA_HEAP_OPTS=-Xmx256M
 mkdir -p "$keep"
 "$ottla" kafka-links "$work/links" >/dev/null
@@ -138,6 +139,9 @@ partitions() {
         # shellcheck disable=SC2086
         unordered "topics describe $flags" topics "${at[@]}" --describe $flags
     done
+    ordered "topics describe by ID" topics "${at[@]}" --describe \
+        "--topic-id=$(link topics "${at[@]}" --describe --topic links.b | sed -n 's/.*TopicId: \([^\t]*\).*/\1/p')"
+    ordered "topics describe, no such ID" topics "${at[@]}" --describe --topic-id BBBBBBBBBBBBBBBBBBBBBA
     ordered "topics list" topics "${at[@]}" --list
     for flags in "" "--topic links-a" "--topic links.*" "--topic links-a --partitions 1,2" "--topic-partitions links-a:0,links.b" \
         "--topic-partitions links.*:1-3" "--topic-partitions links-a:-1,links-a:2-" \
@@ -167,6 +171,7 @@ partitions() {
 cluster() {
     unordered "features describe" features "${at[@]}" describe
     ordered "cluster id" cluster cluster-id "${at[@]}"
+    ordered "cluster id, short flag" cluster cluster-id -b "$address"
     unordered "cluster endpoints" cluster list-endpoints "${at[@]}"
     ordered "metadata-quorum status" metadata-quorum "${at[@]}" describe --status
     unordered "metadata-quorum replication" metadata-quorum "${at[@]}" describe --replication --human-readable
@@ -284,6 +289,62 @@ streams() {
     unordered "groups list, streams" groups "${at[@]}" --list --streams
 }
 
+internals() { # After the parts that write the internal topics. The tools read a copy, which does not grow meanwhile.
+    local topic decoder formatters file formatter
+    while read -r topic decoder formatters <&3; do
+        link topics "${at[@]}" --create --topic "copy$topic" --replica-assignment 1 >/dev/null
+        "$ottla" consume "$topic" -b "$address" -f -e --json |
+            "$ottla" produce "copy$topic" -b "$address" --input-format json --partition 0 --quiet
+        file=$(echo "$work/dev-$brokers/broker-1/copy$topic"-0/*.log)
+        ordered "dump-log $decoder" dump-log --files "$file" "--$decoder-decoder"
+        for formatter in $formatters; do
+            ordered "console-consumer $formatter" console-consumer "${at[@]}" --topic "copy$topic" --partition 0 --offset 0 \
+                --max-messages "$(link get-offsets "${at[@]}" --topic "copy$topic" | cut -d: -f3)" \
+                --formatter "org.apache.kafka.tools.consumer.${formatter}MessageFormatter"
+        done
+    done 3<<-'END'
+		__consumer_offsets offsets Offsets GroupMetadata ShareGroup
+		__transaction_state transaction-log TransactionLog
+		__share_group_state share-group-state group.share.ShareGroupState
+	END
+}
+
+assignors() { # The link shares a group with Java and with librdkafka. The first member leads, and computes the assignment.
+    local pair other order group members member started=()
+    for pair in Range:range RoundRobin:roundrobin CooperativeSticky:cooperative-sticky Sticky:; do
+        for other in java ${pair#*:}; do
+            for order in "link $other" "$other link"; do
+                group=${pair%:*}-${order// /-} members=0
+                local words=("${at[@]}" --topic links-a --group "$group")
+                local class=partition.assignment.strategy=org.apache.kafka.clients.consumer.${pair%:*}Assignor
+                for member in $order; do
+                    case $member in
+                    link) "$work/links/kafka-console-consumer.sh" "${words[@]}" &>/dev/null & ;;
+                    java) "$kafka" console-consumer "${words[@]}" --command-property "$class" &>/dev/null & ;;
+                    *) kcat -b "$address" -G "$group" -X "partition.assignment.strategy=$other" links-a &>/dev/null & ;;
+                    esac
+                    pids+=($!) started+=($!) members=$((members + 1))
+                    for count in $([ $members = 1 ] && echo 3 || echo 1 2); do
+                        until_shown " $count *$" consumer-groups "${at[@]}" --describe --group "$group" --members
+                    done
+                done
+                kill "${started[@]}"
+                started=() equal=$((equal + 1))
+            done
+        done
+    done
+    # Only the leader notices when a topic of another member grows.
+    link topics "${at[@]}" --create --topic links-grown --partitions 1 >/dev/null
+    "$work/links/kafka-console-consumer.sh" "${at[@]}" --topic links-a --group grown &>/dev/null &
+    pids+=($!)
+    until_shown " 3 *$" consumer-groups "${at[@]}" --describe --group grown --members
+    "$kafka" console-consumer "${at[@]}" --topic links-grown --group grown &>/dev/null &
+    pids+=($!)
+    until_shown " 1 *$" consumer-groups "${at[@]}" --describe --group grown --members
+    link topics "${at[@]}" --alter --topic links-grown --partitions 2
+    until_shown " 2 *$" consumer-groups "${at[@]}" --describe --group grown --members
+}
+
 security() { # On a cluster of its own, with TLS and SCRAM. Each change is made by one tool and undone by the other.
     local dir=$work/secure-$brokers
     local address
@@ -308,9 +369,10 @@ security() { # On a cluster of its own, with TLS and SCRAM. Each change is made 
     ordered "delegation-tokens describe" delegation-tokens "${at[@]}" --describe --owner-principal User:admin
 }
 
+python3 "$here/flags.py" "$kafka" "$work/links" || refused=1
 for brokers in ${BROKERS:-1 3}; do
     begin
-    for part in ${PARTS:-groups partitions cluster transactions queues streams security}; do "$part"; done
+    for part in ${PARTS:-groups partitions cluster transactions queues streams internals assignors security}; do "$part"; done
     stop
 done
 echo "$equal calls equal, $explained allowed differences, $refused not allowed"

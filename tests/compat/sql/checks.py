@@ -163,10 +163,126 @@ def every_failure_names_its_cause():
     assert done.stdout.split() == ["_key", "b"] and "left out 1 record of mixed" in done.stderr, done
     fails("--spool-max", "from mixed", "--spool-max", "10")
     fails("not on the PATH", "from mixed", PATH="")
-    fails("nowhere", "from nowhere")
+    fails('there is no topic mixd; did you mean "mixed"?', "from mixd")
     produce("a-b", [("a", "text")])
     fails("double quotes", "from a-b")
     assert sql('select _value from "a-b"') == [("text",)]
+
+
+def warns(words, statement, *flags):
+    done = ottla("sql", statement, *flags)
+    assert done.returncode == 0 and words in done.stderr, done
+    return done.stdout.splitlines()[1:]
+
+
+@check
+def no_record_changes_or_stops_a_table_without_a_word():
+    produce("odd", [("a", '{"id": 9007199254740993, "at": {"city": "Oslo"}, "userId": 1, "rate": NaN}'), ("b", '{"at": [], "userid": 2}')])
+    assert warns("odd.at is an object at offset 0 of odd-0 and a list at offset 1", """select "at".city->>'$' from odd""") == ["Oslo", ""]
+    assert warns("its column is userid_1", "select userId, userid_1, rate from odd") == ["1,,nan", ",2,"]
+    for number, value in enumerate(['{"id": 1, "id": 2}', r'{"id": "\ud800"}', '{"id": 1e999}', '{"id": 1.5, "junk": "cut he']):
+        produce(f"broken{number}", [("a", {"id": 9007199254740993}), ("b", value)])
+        fails(f"offset 1 of broken{number}-0", f"from broken{number}")
+        statement = f"select columns('^[a-z]') from broken{number}"
+        assert warns(f"offset 1 of broken{number}-0", statement, "--skip-undecodable") == ["9007199254740993"]
+    flags = register("ticks", "AVRO", avro(("seen", {"type": "long", "logicalType": "timestamp-nanos"})))
+    produce("ticks", [("a", {"seen": 1767225600123456789})], *flags)
+    warns("ticks.seen has nanoseconds at offset 0", "from ticks")
+
+
+@check
+def event_types_are_told_apart():
+    created, closed = ({**avro(("id", "long")), "name": name} for name in ("Created", "Closed"))
+    events = [("a", {"Created": {"id": 1}}), ("a", {"Closed": {"id": 1}})]
+    produce("united", events, *register("united", "AVRO", [created, closed]))
+    produce("nested", [(key, {"event": event}) for key, event in events], *register("nested", "AVRO", avro(("event", [created, closed]))))
+    for schema in created, closed:
+        produce("several", [("a", {"id": 1})], *register(schema["name"], "AVRO", schema))
+    for statement in "select _type from united", "select event._type from nested", "select columns('ype') from several":
+        assert sql(statement) == [("Created",), ("Closed",)], statement
+    assert sql("select _type from several", "--filter", "offset:0") == [("Created",)]
+
+
+@check
+def a_rename_moves_only_the_values_of_its_own_field():
+    def evolved(topic, kind, *versions):
+        must("schemas", "compatibility", f"{topic}-value", "--set", "NONE")
+        for schema, values in versions:
+            produce(topic, [("a", value) for value in values], *register(topic, kind, schema))
+
+    named = lambda name, field, *aliases: {**avro(), "name": name, "fields": [{"name": field, "type": "long", "aliases": aliases}]}
+    paid, refund = named("Paid", "total", "amount"), named("Refund", "amount")
+    evolved("branches", "AVRO", ([named("Paid", "amount"), refund], [{"Paid": {"amount": 1}}, {"Refund": {"amount": 2}}]),
+            ([paid, refund], [{"Refund": {"amount": 20}}]))
+    assert warns("only some of them are total", "select sum(amount) from branches where _type = 'Refund'") == ["22"]
+    twins = avro(("x", named("a.Value", "total", "amount")), ("y", named("b.Value", "amount")))
+    evolved("twins", "AVRO", (twins, [{"x": {"total": 1}, "y": {"amount": 2}}]))
+    assert sql("select x.total, y.amount from twins") == [("1", "2")]
+    proto = 'syntax = "proto3"; message Order { %s }'
+    evolved("reused", "PROTOBUF", (proto % "int64 price = 1; int64 cents = 2; string who = 3;", [{"price": 1, "cents": 100, "who": "a"}]),
+            (proto % "int64 price = 2; string customer = 3;", [{"price": 200, "customer": "b"}]))
+    assert warns("are in price_old1", "select sum(price), sum(price_old1), count(customer) from reused") == ["300,1,2"]
+
+
+@check
+def the_keys_of_a_topic_are_read_alike():
+    must("schemas", "register", "accounts-key", "-", stdin='"long"')
+    produce("transfers", [(10_000, {"n": 1})], "--key-schema", "accounts-key")
+    assert warns("_key is in hex for 1 record", "select _key from transfers")[0].startswith("0x")
+    produce("transfers", [(7, {"n": 2})], "--key-schema", "accounts-key")
+    assert sorted(sql("select _key from transfers", "--latest")) == [("10000",), ("7",)]
+
+
+@check
+def an_open_transaction_is_named():
+    produce("pending", [("a", {"n": 1})])
+    words = [OTTLA, "-b", BROKER, "produce", "pending", "--transactional-id", "pending"]
+    with subprocess.Popen(words, stdin=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True, env=ENVIRONMENT) as writer:
+        print('{"n": 2}', file=writer.stdin, flush=True)
+        must("search", "pending", "value.n:2 since:1h", "--follow", "-n", "1")
+        produce("pending", [("a", {"n": 4})])
+        assert warns("left out 2 offsets of pending from an open transaction on", "select sum(n) from pending") == ["1"]
+
+
+@check
+def columns_exist_without_values():
+    produce("quiet", [("a", {"total": 5, "before": None})], "--timestamp-ms", "1h")
+    for flags in ["--from", "1min"], ["--filter", "value.total > 100"]:
+        assert sql("select count(total) from quiet", *flags) == [("0",)]
+    assert sql("select before.id, sum(before), max(before) = 'x' from quiet group by 1") == [("", "", "")]
+
+
+@check
+def statements_come_as_people_keep_them():
+    produce("kept", [("a", {"price": "5 €"})])
+    text = "-- It's the count\nselect count(*) as n from kept where price = '5 €'; -- all\n"
+    assert must("sql", text) == must("sql", stdin=text) == must("sql", "-t", "kept", stdin=text) == "n\n1\n"
+    for saved in text.encode("utf-16"), text.encode("cp1252"), text.replace("\n", "\r").encode("utf-8-sig"):
+        with open(os.path.join(SCRATCH, "kept.sql"), "wb") as file:
+            file.write(saved)
+        assert must("sql", "kept.sql") == "n\n1\n", saved
+    must("sql", "--output", "kept.csv", stdin=f"create macro one() as 1; select one();\n{text}")
+    assert open(os.path.join(SCRATCH, "kept.csv")).read() == "n\n1\n"
+    fails("has no statement", stdin="-- nothing\n")
+
+
+@check
+def a_pipe_and_a_file_get_the_result_and_nothing_else():
+    produce("cells", [("=1", {"=a": "", "b": None, "c": -1, "d": "@x"})])
+    home = os.path.join(SCRATCH, "home")
+    os.makedirs(home)
+    with open(os.path.join(home, ".duckdbrc"), "w") as file:
+        file.write(".timer on\n.read ~/more\ncreate macro twice(n) as n\n.multiply(2);\nselect 'hello';\n")
+    with open(os.path.join(home, "more"), "w") as file:
+        file.write(".headers off\n.mode box\n.echo on\nset enable_progress_bar = true;\n")
+    must("sql", "select current_setting('enable_progress_bar') as bar", "--output", "bar.csv", HOME=home)
+    assert open(os.path.join(SCRATCH, "bar.csv")).read() == "bar\nfalse\n"
+    assert must("sql", """select "=a", b, twice(c) as c, d from cells""", HOME=home) == '=a,b,c,d\n"",,-2,@x\n'
+    assert must("sql", "select 'nan'::double as n", "--json", HOME=home) == '{"n":"NaN"}\n'
+    assert must("sql", "show cells", HOME=home).startswith("column_name")
+    warns("3 cells", """select "=a", b, c, d, _key from cells""", "--output", "cells.csv")
+    fails("Conversion Error", "select d::int from cells", "--output", "cells.csv")
+    assert open(os.path.join(SCRATCH, "cells.csv")).read() == """'=a,b,c,d,_key\n"",,-1,'@x,'=1\n"""
 
 
 @check

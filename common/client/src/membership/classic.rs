@@ -92,6 +92,7 @@ impl Membership {
     /// already rebalancing again.
     async fn sync_group(&mut self, joined: &JoinGroupResponse) -> Result<bool, ClientError> {
         let is_leader = joined.leader == self.id && !joined.skip_assignment;
+        self.others_topics.clear();
         let assignments = if is_leader { self.assign(joined).await? } else { Vec::new() };
         let request = SyncGroupRequest {
             group_id: self.group(),
@@ -120,7 +121,7 @@ impl Membership {
 
     /// The leader's part: computes the assignment of each member.
     async fn assign(
-        &self,
+        &mut self,
         joined: &JoinGroupResponse,
     ) -> Result<Vec<SyncGroupRequestAssignment>, ClientError> {
         // The group has chosen one that this member offers.
@@ -141,6 +142,8 @@ impl Membership {
             subscribers.push(subscriber);
         }
         let assigned = members.iter().zip(assignor.assign(&subscribers, &counts));
+        counts.retain(|topic, _| !self.options.topics.contains(topic));
+        self.others_topics = counts;
         let assigned = assigned.map(|(member, partitions)| {
             let assignment = write_assignment(&partitions);
             Ok(SyncGroupRequestAssignment {
@@ -162,6 +165,7 @@ impl Membership {
         };
         let answer = self.connection.send(&request).await?;
         match ErrorCode::from_code(answer.error_code) {
+            ErrorCode::None if self.has_grown().await => Ok(HeartbeatResult::Rejoin),
             ErrorCode::None => Ok(HeartbeatResult::Steady),
             ErrorCode::RebalanceInProgress | ErrorCode::IllegalGeneration => {
                 Ok(HeartbeatResult::Rejoin)
@@ -172,6 +176,16 @@ impl Membership {
             }
             refused => self.check("Heartbeat", refused, None).map(|()| HeartbeatResult::Steady),
         }
+    }
+
+    /// Whether a topic of the other members has partitions that this leader has not assigned.
+    async fn has_grown(&self) -> bool {
+        let topics: Vec<&str> = self.others_topics.keys().map(String::as_str).collect();
+        !topics.is_empty()
+            && self.cluster.refresh(&topics).await.is_ok_and(|metadata| {
+                let count = |name| metadata.topic(name).map_or(0, |it| it.partitions_count());
+                self.others_topics.iter().any(|(name, assigned)| count(name) > *assigned)
+            })
     }
 
     pub(super) async fn leave_classic(&mut self) -> Result<(), ClientError> {

@@ -153,6 +153,10 @@ pub struct JsonRecord {
 impl JsonRecord {
     /// Reads a line.
     pub fn parse(line: &[u8]) -> Result<Self, String> {
+        // serde would take a list for the fields in their order.
+        if line.trim_ascii().starts_with(b"[") && line.trim_ascii().ends_with(b"]") {
+            return Err(format!("expected an object, not a list{AS_VALUES}"));
+        }
         let fields: Fields = serde_json::from_slice(line).map_err(|error| explain(&error))?;
         // Its decoded strings would be written as plain text, and its nulls as tombstones.
         if fields.timestamp.is_some() && fields.timestamp_ms.is_none() {
@@ -305,7 +309,7 @@ mod tests {
             assert!(error.starts_with(HEADER_FORMS), "{error}");
         }
         assert!(error(r#"{"value":"a","partition":0.5}"#).starts_with("partition must be a whole"));
-        assert!(error("7").contains("expected an object"));
+        assert!(["7", r#"["a"]"#].map(error).iter().all(|it| it.contains("expected an object")));
     }
 
     #[test]

@@ -49,10 +49,10 @@ pub(super) struct Column {
 #[derive(Debug, Default)]
 pub(super) struct Member {
     pub name: String,
-    /// Its name in a newer schema.
+    /// In the table; it differs if a newer schema has renamed it.
     pub new_name: Option<String>,
-    /// See [`ottla_schemas::Field::identities`].
-    pub identities: Vec<String>,
+    /// Those of [`ottla_schemas::Field::identities`], for each record of a union that has it.
+    pub identities: Vec<Vec<String>>,
     pub column: Column,
 }
 
@@ -109,7 +109,7 @@ impl Column {
             Shape::Record(fields) => {
                 for field in fields {
                     let member = self.member(&field.name);
-                    member.identities.extend(field.identities);
+                    member.identities.push(field.identities);
                     member.column.declare(field.shape, place);
                 }
                 Family::Record

@@ -79,9 +79,9 @@ impl Numbers {
         self.widen(digits, place);
         // Without an exponent, a large number is rather an ID with `.0` than a double.
         let is_large = digits.whole > SHORT_LENGTH_MAX && digits.scale == 0;
-        let is_rounded = || text.parse::<f64>().is_ok_and(|it| !text.starts_with(&it.to_string()));
-        let is_long_whole = is_large && !text.contains(['e', 'E']) && is_rounded();
-        if significant > DOUBLE_DIGITS_MAX || is_long_whole {
+        let may_be_rounded =
+            significant > DOUBLE_DIGITS_MAX || is_large && !text.contains(['e', 'E']);
+        if may_be_rounded && !is_double(text, significant) {
             self.long.get_or_insert(place);
         }
     }
@@ -107,6 +107,16 @@ impl Numbers {
             (self.digits, self.widest) = (self.digits.max(digits), place);
         }
     }
+}
+
+/// Whether it is a double that was printed with this many significant digits.
+fn is_double(text: &str, significant: usize) -> bool {
+    let digits = |text: &str| -> String {
+        let mantissa = text.split(['e', 'E']).next().unwrap_or_default();
+        mantissa.replace(['-', '.'], "").trim_matches('0').to_owned()
+    };
+    let printed = |number: f64| format!("{number:.*e}", significant.clamp(1, 1000) - 1);
+    text.parse().is_ok_and(|number| digits(&printed(number)) == digits(text))
 }
 
 /// The digits that a number needs as a decimal, and how many of them are significant.

@@ -45,24 +45,33 @@ pub struct Statements<'a> {
     tokens: Vec<Token<'a>>,
     /// Of the last statement, without the comments around it and the semicolon.
     last: Option<Range<usize>>,
+    commands: Vec<Range<usize>>,
 }
 
 impl<'a> Statements<'a> {
     pub fn new(text: &'a str) -> Self {
         let (mut tokens, mut last, mut rest) = (Vec::new(), None::<Range<usize>>, text);
+        let mut commands = Vec::new();
         loop {
             rest = after_comments(rest);
             let start = text.len() - rest.len();
             let is_first = matches!(tokens.last(), None | Some(Token::Mark(';') | Token::Command));
+            if is_first && rest.starts_with('#') {
+                // A comment of DuckDB's shell.
+                rest = rest.split_once('\n').map_or("", |(_, after)| after);
+                continue;
+            }
             let Some((token, after)) = next_token(rest, is_first) else { break };
             rest = after;
-            if !matches!(token, Token::Mark(';') | Token::Command) {
+            if token == Token::Command {
+                commands.push(start..text.len() - rest.len());
+            } else if token != Token::Mark(';') {
                 let start = last.filter(|_| !is_first).map_or(start, |last| last.start);
                 last = Some(start..text.len() - rest.len());
             }
             tokens.push(token);
         }
-        Self { text, tokens, last }
+        Self { text, tokens, last, commands }
     }
 
     /// Whether there are only comments.
@@ -73,6 +82,17 @@ impl<'a> Statements<'a> {
     /// What comes before the last statement, and that statement.
     pub fn split_last(&self) -> Option<(&'a str, &'a str)> {
         self.last.clone().map(|last| (&self.text[..last.start], &self.text[last]))
+    }
+
+    /// The text with each command of DuckDB's shell replaced.
+    pub fn with_commands(&self, mut replaced: impl FnMut(&str) -> String) -> String {
+        let (mut text, mut copied) = (String::new(), 0);
+        for command in &self.commands {
+            text += &self.text[copied..command.start];
+            text += &replaced(&self.text[command.clone()]);
+            copied = command.end;
+        }
+        text + &self.text[copied..]
     }
 
     /// Whether all that they print is the rows of results.
@@ -241,12 +261,19 @@ mod tests {
             ("desc a; show b; c", "a b c"),
             ("from c: a, main.b, main.\"x.y-z\" select {c: 1, Twin: c::int}", "a b x.y-z"),
             ("select $$it's$$, $x$ $$ from c $x$, e'it\\'s', $1 from a", "a"),
-            (".print it's\n/* /* */ from c */ from a -- it's\r, b", "a b"),
+            ("# it's\n.print it's\n/* /* */ from c */ from a -- it's\r, b", "a b"),
         ] {
             assert_eq!(found(statement).as_deref(), Ok(expected), "{statement}");
         }
         assert!(found("from x.y-z").unwrap_err().ends_with("\"x.y-z\""));
         assert!(found("from twin").is_err());
+    }
+
+    #[test]
+    fn a_line_inside_a_statement_is_no_command() {
+        let text = ".timer on\nselect name\n.upper(), '\n.NET';\n.mode box";
+        let expected = "select name\n.upper(), '\n.NET';\n";
+        assert_eq!(Statements::new(text).with_commands(|_| String::new()), expected);
     }
 
     #[test]

@@ -11,6 +11,9 @@ use super::{Place, identifier};
 const DEPTH_MAX: usize = 64;
 const PARTS_MAX: usize = 20_000;
 
+/// Of a decimal that no schema declares. With more, ordinary products and sums overflow.
+const SCALE_MAX: usize = 9;
+
 const AS_JSON: &str = "so it is JSON, which compares as text with its quotes (->>'$' after a field \
                        gives its text)";
 
@@ -164,12 +167,14 @@ impl Decider<'_> {
             (None, ..) if numbers.long.is_none() => return Type::Simple("DOUBLE"),
             _ => {}
         }
-        if let Some(digits) = decimal(numbers) {
+        let is_too_fine = numbers.declared.is_none() && numbers.digits.scale > SCALE_MAX;
+        if let Some(digits) = decimal(numbers).filter(|_| !is_too_fine) {
             self.needs_rewrite |= numbers.has_float;
             return Type::Decimal(digits);
         }
         let cause = match numbers.has_not_finite {
             true => "holds NaN or an infinity".to_owned(),
+            false if is_too_fine => format!("has more than {SCALE_MAX} digits after the point"),
             false => format!("needs more than {DIGITS_MAX} digits {}", self.at(numbers.widest)),
         };
         if let (None, Some(place)) = (numbers.declared, numbers.long) {
@@ -295,7 +300,8 @@ mod tests {
             (Shape::Null, "1234567890123456789 1.0", "DECIMAL(38, 0)"),
             (Shape::Null, "9007199254740993.0", "DECIMAL(38, 0)"),
             (Shape::Null, "25000000000000000001 1.25", "DECIMAL(38, 2)"),
-            (Shape::Null, "0.123456789012345678", "DECIMAL(38, 18)"),
+            (Shape::Null, "123456789012.345678", "DECIMAL(38, 6)"),
+            (Shape::Null, "0.29999999999999998890 19.99", "DOUBLE"),
             (Shape::Float, r#"1 "NaN""#, "DOUBLE"),
             (decimal(6, 2), r#""9.50""#, "DECIMAL(6, 2)"),
             (decimal(3, 2), r#""100.00""#, "DECIMAL(38, 2)"),
@@ -314,6 +320,7 @@ mod tests {
         for (shape, documents, ty, warning) in [
             (Shape::Null, r#"9 "20""#, "VARCHAR", "offset 0 of t-0 and text at offset 1 of t-0"),
             (Shape::Null, r#"{"a":{"b":1}} {"a":[]}"#, r#"STRUCT("a" JSON)"#, "t.a is an object"),
+            (Shape::Null, "0.333333333333333333333", "DOUBLE", "rounds the number at offset 0"),
             (Shape::Null, "1e-30 1234567890123456789", "DOUBLE", "rounds the number at offset 1"),
             (Shape::Decimal { precision: 64, scale: 0 }, &wide, "VARCHAR", "38 digits at offset 1"),
             (Shape::Instant, r#""2026-01-01T00:00:00.000000001Z""#, "TIMESTAMPTZ", "nanoseconds"),

@@ -7,7 +7,7 @@ use ottla_schemas::{SchemaId, Shape};
 
 use super::Place;
 use super::column::Column;
-use super::renames::rename;
+use super::renames::{Renames, rename};
 use super::rewrite::rewrite;
 use super::scanner::{ScanError, Scanner};
 use super::types::{Decision, Type, decide};
@@ -82,11 +82,13 @@ impl Values {
     pub(super) fn decide(&mut self, topic: &str) -> Decision {
         let mut by_age: Vec<&mut Variant> = self.variants.iter_mut().collect();
         by_age.sort_by_key(|variant| variant.age);
-        let has_renamed = rename(by_age.into_iter().rev().map(|variant| &mut variant.column));
+        let Renames { has_any, mut warnings } =
+            rename(topic, by_age.into_iter().rev().map(|variant| &mut variant.column));
         let mut all = Column::default();
         self.variants.iter().for_each(|variant| all.merge(&variant.column));
-        let decision = decide(topic, &all);
-        Decision { needs_rewrite: decision.needs_rewrite || has_renamed, ..decision }
+        let Decision { ty, warnings: of_types, needs_rewrite } = decide(topic, &all);
+        warnings.extend(of_types);
+        Decision { ty, warnings, needs_rewrite: needs_rewrite || has_any }
     }
 
     /// Writes a value that was added as `ty` needs it.

@@ -53,12 +53,14 @@ fn of(types: &[Type], index: usize, walk: &mut Walk) -> Shape {
     }
 }
 
-/// Avro matches records by their names without the namespace.
+/// Avro matches records by their names without the namespace, so those follow the full ones.
 fn identities(record: &Type, field: &super::Field) -> Vec<String> {
     let named = record.named.iter();
     let owners = named.flat_map(|it| [&it.name].into_iter().chain(&it.aliases).take(ALIASES_MAX));
+    let full = owners.clone().map(|owner| format!(".{}", owner.0));
+    let owners = full.chain(owners.map(|owner| owner.short().to_owned()));
     let names = || [&field.name].into_iter().chain(&field.aliases).take(ALIASES_MAX);
-    owners.flat_map(|owner| names().map(|name| format!("{}.{name}", owner.short()))).collect()
+    owners.flat_map(|owner| names().map(move |name| format!("{owner}.{name}"))).collect()
 }
 
 /// Whether the records of this union get the field [`Field::TYPE`]: there are several, and none has

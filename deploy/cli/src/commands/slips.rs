@@ -22,12 +22,16 @@ pub(super) fn with_comment_hidden(mut line: Vec<OsString>) -> Vec<OsString> {
 /// Says what was probably meant, or returns `error`.
 pub(super) fn explain(error: clap::Error, mut command: Command, line: &[OsString]) -> clap::Error {
     let word = error.get(ContextKind::InvalidSubcommand).or(error.get(ContextKind::InvalidArg));
-    let (
-        ErrorKind::UnknownArgument | ErrorKind::InvalidSubcommand,
-        Some(ContextValue::String(word)),
-    ) = (error.kind(), word)
-    else {
-        return error;
+    let word = match (error.kind(), word) {
+        (
+            ErrorKind::UnknownArgument | ErrorKind::InvalidSubcommand,
+            Some(ContextValue::String(word)),
+        ) => word.clone(),
+        // A coordinator takes such a word for one of Java's system properties.
+        (ErrorKind::MissingRequiredArgument, _) if line.len() == 4 && line[2] == "serve" => {
+            line[3].to_string_lossy().into_owned()
+        }
+        _ => return error,
     };
     command.build();
     let mut command = &command;
@@ -43,8 +47,8 @@ pub(super) fn explain(error: clap::Error, mut command: Command, line: &[OsString
     let name = word.strip_prefix("--").map(|name| name.trim_end_matches('s'));
     let advice = match name.filter(is_positional) {
         Some(name) => format!("the {name} needs no flag; leave out {word}"),
-        None if takes_file && name.is_none() && word.contains(['.', '/']) => {
-            format!("name the file with --config {}", printable(word))
+        None if takes_file && !word.starts_with('-') && word.contains(['.', '/']) => {
+            format!("name the file with --config {}", printable(&word))
         }
         None => return error,
     };

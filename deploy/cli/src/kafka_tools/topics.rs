@@ -9,7 +9,7 @@ use ottla_client::admin::{
     Admin, ConfigEntry, ConfigResource, ConfigSource, NewTopic, OngoingReassignment,
 };
 use ottla_common::kafka_client::ClientError;
-use ottla_common::types::{BrokerId, TopicPartition};
+use ottla_common::types::{BrokerId, TopicPartition, Uuid};
 use ottla_operations::configs::{self, value_text};
 use ottla_operations::topics::{self, Partition, Topic, leader};
 use ottla_protocol::error_code::ErrorCode;
@@ -279,7 +279,7 @@ async fn delete_topics(arguments: &Topics, admin: &Admin) -> anyhow::Result<()> 
 }
 
 async fn describe_topics(arguments: &Topics, admin: &Admin) -> anyhow::Result<()> {
-    let names = match &arguments.topic_id {
+    let names = match arguments.topic_id.as_ref().filter(|id| **id != Uuid::default().to_string()) {
         Some(id) => with_id(arguments, admin, id).await?,
         None => existing(arguments, admin).await?,
     };

@@ -40,6 +40,8 @@ use transactions::TransactionArguments;
 pub(crate) use input::{Chunks, Delimiter};
 pub(crate) use sender::Sender;
 
+const IN_1970: &str = "in 1970, so retention may delete the records at once";
+
 /// Flags of `ottla produce`.
 #[derive(Args, Debug)]
 pub struct ProduceArguments {
@@ -169,7 +171,12 @@ pub(crate) struct SendingArguments {
 }
 
 fn timestamp(text: &str) -> Result<i64, String> {
-    let Some(meant_ms) = text.parse().ok().and_then(in_seconds) else { return timestamp_ms(text) };
+    let Some(meant_ms) = text.parse().ok().and_then(in_seconds) else {
+        if text.parse().is_ok_and(is_in_1970) {
+            eprintln!("Warning: --timestamp-ms {text} is {IN_1970}");
+        }
+        return timestamp_ms(text);
+    };
     eprintln!("Warning: --timestamp-ms {text} has ten digits, which are taken as seconds");
     Ok(meant_ms)
 }
@@ -288,6 +295,10 @@ async fn send_files(
 /// and retention would delete the record at once.
 fn in_seconds(timestamp: i64) -> Option<i64> {
     (1_000_000_000..10_000_000_000).contains(&timestamp).then(|| timestamp * 1000)
+}
+
+fn is_in_1970(timestamp_ms: i64) -> bool {
+    (0..365 * 86_400_000).contains(&timestamp_ms)
 }
 
 /// Prints how many records were written to each partition.

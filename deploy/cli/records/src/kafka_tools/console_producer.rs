@@ -47,6 +47,9 @@ pub(crate) struct ConsoleProducer {
     /// Bytes of a batch.
     #[arg(long, value_parser = size_bytes)]
     batch_size: Option<u64>,
+    /// The old name of --batch-size, which it overrides.
+    #[arg(long, value_parser = size_bytes)]
+    max_partition_memory_bytes: Option<u64>,
     /// How long messages wait for a batch, in milliseconds.
     #[arg(long, value_parser = duration_ms)]
     timeout: Option<u64>,
@@ -157,7 +160,7 @@ fn producer_properties(arguments: &ConsoleProducer) -> anyhow::Result<Properties
     let text = |number: Option<u64>| number.map(|number| number.to_string());
     let flags = [
         ("acks", arguments.request_required_acks.clone()),
-        ("batch.size", text(arguments.batch_size)),
+        ("batch.size", text(arguments.max_partition_memory_bytes.or(arguments.batch_size))),
         ("buffer.memory", text(arguments.max_memory_bytes)),
         ("compression.type", arguments.compression_codec.clone()),
         ("linger.ms", text(arguments.timeout)),

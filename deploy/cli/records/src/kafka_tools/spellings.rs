@@ -6,13 +6,12 @@ use std::ffi::OsString;
 use clap::{Arg, Command};
 
 /// A tool, the former or short name of one of its options, and the present one.
-const RENAMED: [(&str, &str, &str); 9] = [
+const RENAMED: [(&str, &str, &str); 8] = [
     ("kafka-cluster", "b", "bootstrap-server"),
     ("kafka-cluster", "c", "command-config"),
     ("kafka-cluster", "config", "command-config"),
     ("kafka-console-consumer", "whitelist", "include"),
     ("kafka-console-producer", "broker-list", "bootstrap-server"),
-    ("kafka-console-producer", "max-partition-memory-bytes", "batch-size"),
     ("kafka-consumer-perf-test", "broker-list", "bootstrap-server"),
     ("kafka-get-offsets", "broker-list", "bootstrap-server"),
     ("kafka-transactions", "v", "version"),

@@ -18,8 +18,8 @@ use crate::output::{Color, Misuse, Output, client_error, paint, printable};
 /// How many problems are printed for people.
 const PRINTED_MAX: usize = 20;
 const CHECK_PAUSE: Duration = Duration::from_secs(1);
-const WAITING_BROKERS: &str = " (a broker serves only once the coordinators do, and a new ensemble \
-                               needs all its members; see \"ottla coordinator status\")";
+const WAITING_BROKERS: &str = " (if brokers run but do not serve, \"ottla coordinator status\" may \
+                               say what they wait for)";
 
 #[derive(Args, Debug)]
 pub(crate) struct HealthArguments {

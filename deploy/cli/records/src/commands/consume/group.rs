@@ -34,6 +34,10 @@ const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
 /// How long --exit-at-end waits for an assignment.
 const ASSIGNMENT_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// How long a write may block before the member leaves its group: while a rebalance waits for it,
+/// and at all. The second is the default of Kafka's `max.poll.interval.ms`.
+const BLOCKED_REBALANCE_MAX: Duration = Duration::from_secs(10);
+const BLOCKED_MAX: Duration = Duration::from_secs(300);
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a commit waits for the reader of a pipe, and a signal for the output.
 const PIPE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -59,13 +63,14 @@ struct Reader<'a> {
     written: BTreeMap<TopicPartition, i64>,
     /// Whether the reader of the pipe is so slow that commits do not wait for it.
     is_reader_slow: bool,
-    /// The offset to commit for each partition: all records before it have arrived. A partition has
-    /// none until its first fetch.
+    /// The offset to commit for each partition: all records before it have arrived.
     next: BTreeMap<TopicPartition, i64>,
     /// The offsets that this member has committed, so that unchanged ones are not sent again.
     committed: BTreeMap<TopicPartition, i64>,
     /// The last of them for each partition, also after its release.
     last_commits: BTreeMap<TopicPartition, i64>,
+    /// The offsets after the records that it had written when its blocked output made it leave.
+    left_at: BTreeMap<TopicPartition, i64>,
     /// Those of deleted topics. Commits go by name, so a late one lands in the topic's successor.
     stale: BTreeMap<TopicPartition, i64>,
     committed_at: Instant,
@@ -142,6 +147,7 @@ pub(crate) async fn read(
         next: BTreeMap::new(),
         committed: BTreeMap::new(),
         last_commits: BTreeMap::new(),
+        left_at: BTreeMap::new(),
         stale: BTreeMap::new(),
         committed_at: Instant::now(),
         heartbeat_at: Instant::now(),
@@ -202,7 +208,14 @@ impl Reader<'_> {
                 }
             }
             if self.backlog.is_empty() {
-                let Some(fetched) = self.partitions.poll().await? else {
+                let fetched = self.partitions.poll().await?;
+                // Without a commit, the next member would start at a later end, and skip records.
+                for (name, offset) in self.partitions.take_starts() {
+                    if !self.written.contains_key(&name) {
+                        self.next.entry(name).or_insert(offset);
+                    }
+                }
+                let Some(fetched) = fetched else {
                     self.finished.timed_out = true;
                     break;
                 };
@@ -224,18 +237,25 @@ impl Reader<'_> {
         self.until_arrived().await
     }
 
-    /// Stays in the group while the output blocks. A rebalance waits, so that these records are
-    /// committed before another member gets their partitions.
+    /// Stays in the group while the output blocks. A rebalance waits a little, so that these records
+    /// are committed before another member gets their partitions.
     async fn print(&mut self, pieces: Vec<Piece>) -> anyhow::Result<()> {
         self.printer.start(pieces);
         let (mut due, mut has_waited) = (HeartbeatResult::Steady, false);
+        let mut give_up_at = Instant::now() + BLOCKED_MAX;
         let pieces = loop {
             if let Ok(written) = timeout_at(self.heartbeat_at, self.printer.finish()).await {
                 break written?;
             }
+            if Instant::now() >= give_up_at {
+                return self.step_aside().await;
+            }
             match self.coordinator.watching(self.member.keep_alive()).await {
                 Ok(result) => due = due.max(result),
                 Err(error) => self.recover(error).await?,
+            }
+            if due != HeartbeatResult::Steady {
+                give_up_at = give_up_at.min(Instant::now() + BLOCKED_REBALANCE_MAX);
             }
             self.plan_heartbeat();
             has_waited = true;
@@ -247,6 +267,27 @@ impl Reader<'_> {
         }
         self.partitions.restart_timeout();
         self.obey(due).await
+    }
+
+    /// Leaves the group until the write ends, so that a forgotten pager holds up nobody.
+    async fn step_aside(&mut self) -> anyhow::Result<()> {
+        let group = printable(&self.role.group);
+        eprintln!(
+            "Note: the output is blocked, so this member leaves group {group} until it is read"
+        );
+        self.commit().await?;
+        if let Err(error) = self.coordinator.watching(self.member.leave()).await {
+            tracing::debug!(%error, "cannot leave the group; the session will expire");
+        }
+        let mut left_at = std::mem::take(&mut self.written);
+        self.release(&BTreeSet::new());
+        let pieces = self.printer.finish().await?;
+        self.count(pieces);
+        left_at.append(&mut self.written);
+        self.left_at.append(&mut left_at);
+        self.join().await?;
+        self.partitions.restart_timeout();
+        Ok(())
     }
 
     /// Takes note of pieces that are written.
@@ -304,6 +345,7 @@ impl Reader<'_> {
             // The offset belongs to the deleted topic.
             self.written.remove(&replaced.name);
             self.next.remove(&replaced.name);
+            self.left_at.remove(&replaced.name);
             self.stale.extend(self.last_commits.remove_entry(&replaced.name));
             must_join = true;
         }
@@ -373,10 +415,17 @@ impl Reader<'_> {
             };
             self.warn_of_start(committed.len());
             for name in assigned {
-                let stale = self.stale.remove(&name);
+                let (stale, left_at) = (self.stale.remove(&name), self.left_at.remove(&name));
                 let start = match committed.get(&name).filter(|offset| Some(**offset) != stale) {
                     _ if self.partitions.contains(&name) => continue,
-                    Some(offset) => Start::At(Position::Offset(*offset)),
+                    // Unless another member has read on, it need not repeat what it has written.
+                    Some(offset) => match left_at {
+                        Some(next) if self.last_commits.get(&name) == Some(offset) => {
+                            self.written.insert(name.clone(), next);
+                            Start::At(Position::Offset(next))
+                        }
+                        _ => Start::At(Position::Offset(*offset)),
+                    },
                     None if self.subscription.is_new(&name) => {
                         self.reading.start.for_new_partition()
                     }

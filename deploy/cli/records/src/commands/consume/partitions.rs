@@ -40,6 +40,8 @@ pub(super) struct Partitions<'a> {
     ends: BTreeMap<TopicPartition, i64>,
     /// Where `latest` was at first, kept likewise: records since then must not be skipped.
     first_latest: BTreeMap<TopicPartition, i64>,
+    /// Where partitions have begun since [`Self::take_starts`].
+    starts: BTreeMap<TopicPartition, i64>,
     next_attempt: Instant,
     /// Since when some partition cannot be read.
     failing_since: Option<Instant>,
@@ -65,6 +67,7 @@ impl<'a> Partitions<'a> {
             stages: BTreeMap::new(),
             ends: BTreeMap::new(),
             first_latest: BTreeMap::new(),
+            starts: BTreeMap::new(),
             next_attempt: Instant::now(),
             failing_since: None,
             notices: Notices::default(),
@@ -81,6 +84,7 @@ impl<'a> Partitions<'a> {
 
     pub(super) fn remove(&mut self, name: &TopicPartition) {
         self.stages.remove(name);
+        self.starts.remove(name);
         self.consumer.unassign(name);
     }
 
@@ -103,6 +107,10 @@ impl<'a> Partitions<'a> {
     /// Whether there are partitions, and all were read up to their ends.
     pub(super) fn is_at_end(&self) -> bool {
         !self.is_empty() && self.stages.values().all(|stage| *stage == Stage::AtEnd)
+    }
+
+    pub(super) fn take_starts(&mut self) -> BTreeMap<TopicPartition, i64> {
+        std::mem::take(&mut self.starts)
     }
 
     /// Makes the idle timeout begin now.
@@ -200,6 +208,9 @@ impl<'a> Partitions<'a> {
                 self.ends.entry(name.clone()).or_insert(of(&ends).min(last));
             }
             let offset = self.start_offset(&name, known).await?;
+            if (known.first..=known.last).contains(&offset) {
+                self.starts.insert(name.clone(), offset);
+            }
             self.consumer.assign(name.clone(), Position::Offset(offset));
             self.stages.insert(name, Stage::Fetching);
         }

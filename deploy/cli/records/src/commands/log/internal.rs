@@ -10,6 +10,18 @@ use ottla_protocol::messages::records::{
 };
 use ottla_protocol::wire::{Decode, Reader, WireError};
 
+/// By their codes.
+const TRANSACTION_STATES: [&str; 8] = [
+    "Empty",
+    "Ongoing",
+    "PrepareCommit",
+    "PrepareAbort",
+    "CompleteCommit",
+    "CompleteAbort",
+    "Dead",
+    "PrepareEpochFence",
+];
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum InternalTopic {
     Offsets,
@@ -168,11 +180,21 @@ fn json(tree: &FieldTree) -> String {
         FieldTree::Bytes(bytes) => format!("\"{}\"", BASE64.encode(bytes)),
         FieldTree::List(items) => format!("[{}]", Vec::from_iter(items.iter().map(json)).join(",")),
         FieldTree::Struct(fields) => {
-            let fields =
-                fields.iter().map(|(name, it)| format!("\"{}\":{}", camel(name), json(it)));
+            let fields = fields
+                .iter()
+                .map(|(name, it)| format!("\"{}\":{}", camel(name), field_json(name, it)));
             format!("{{{}}}", Vec::from_iter(fields).join(","))
         }
     }
+}
+
+fn field_json(name: &str, field: &FieldTree) -> String {
+    let state = match (name, field) {
+        ("transaction_status", FieldTree::Number(code)) => usize::try_from(*code).ok(),
+        _ => None,
+    };
+    let state = state.and_then(|code| TRANSACTION_STATES.get(code));
+    state.map_or_else(|| json(field), |state| format!("\"{state}\""))
 }
 
 fn camel(name: &str) -> String {

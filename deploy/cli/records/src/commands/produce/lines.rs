@@ -7,7 +7,9 @@ use ottla_common::quantities::count_of;
 use ottla_operations::record_text::JsonRecord;
 
 use super::placement::Placement;
-use super::{Chunks, Delimiter, ProduceArguments, Sender, from_stdin, in_seconds};
+use super::{
+    Chunks, Delimiter, IN_1970, ProduceArguments, Sender, from_stdin, in_seconds, is_in_1970,
+};
 
 /// Lines with the same oddity: how many, and where the first one is.
 #[derive(Default)]
@@ -33,6 +35,7 @@ pub(super) struct Lines<'a> {
     has_noted_decoded: bool,
     unsplit: Odd,
     in_seconds: Odd,
+    in_1970: Odd,
     /// Empty lines that became records.
     empty: Odd,
     /// Those since the last other line. At the end of a file they are no records.
@@ -45,7 +48,7 @@ impl<'a> Lines<'a> {
         template: ProducerRecord<'a>,
         placement: Option<Placement>,
     ) -> Self {
-        let [unsplit, in_seconds, empty, held] = Default::default();
+        let [unsplit, in_seconds, in_1970, empty, held] = Default::default();
         Self {
             arguments,
             template,
@@ -53,6 +56,7 @@ impl<'a> Lines<'a> {
             has_noted_decoded: false,
             unsplit,
             in_seconds,
+            in_1970,
             empty,
             held,
         }
@@ -63,6 +67,7 @@ impl<'a> Lines<'a> {
         self.unsplit.warn("without the key separator became records without a key");
         self.empty.warn("without text became records with an empty value");
         self.in_seconds.warn("had ten digits in timestamp_ms, which were taken as seconds");
+        self.in_1970.warn(&format!("had a timestamp_ms {IN_1970}"));
         sent
     }
 
@@ -143,6 +148,9 @@ impl<'a> Lines<'a> {
         {
             record.timestamp_ms = Some(meant_ms);
             self.in_seconds.add(1, place);
+        }
+        if template.timestamp_ms.is_none() && record.timestamp_ms.is_some_and(is_in_1970) {
+            self.in_1970.add(1, place);
         }
         if let (None, Some(placement)) = (template.partition, &mut self.placement) {
             record.partition = placement.of(&record).await?;

@@ -5,10 +5,11 @@ use std::io::{self, BufReader, ErrorKind, IsTerminal};
 use std::os::fd::AsFd;
 use std::os::unix::fs::DirBuilderExt;
 use std::os::unix::process::ExitStatusExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use anyhow::{Context as _, bail, ensure};
+use ottla_common::text::read_text;
 use ottla_operations::sql::Statements;
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::io::AsyncBufReadExt;
@@ -26,6 +27,12 @@ const SETTINGS: &str = "SET autoinstall_known_extensions = false";
 
 /// DuckDB's shell prints the warnings of its log among the results.
 const BATCH_SETTINGS: &str = "SET enable_logging = false";
+
+/// The bar is drawn on standard output too.
+const NO_PROGRESS: &str = "SET enable_progress_bar = false";
+
+/// Of files that `.read` each other.
+const READ_DEPTH_MAX: usize = 8;
 
 const BUFFER_BYTES: usize = 64 << 10;
 
@@ -85,8 +92,7 @@ impl Engine {
     fn quiet_command(&self) -> anyhow::Result<Command> {
         let mut command = self.command();
         command.args(["-init", "/dev/null", "-bail", "-cmd", BATCH_SETTINGS]);
-        let home = std::env::home_dir().unwrap_or_default();
-        if let Ok(own) = ottla_common::text::read_text(home.join(".duckdbrc")) {
+        if let Ok(own) = read_text(at_home(Path::new("~/.duckdbrc"))) {
             self.script("duckdbrc", &quiet_start(&own))?;
             command.arg("-cmd").arg(format!(".read {:?}", self.file("duckdbrc")));
         }
@@ -164,13 +170,28 @@ impl Engine {
 
 /// Keeps the settings and macros of a script, and drops what it prints and how it wants results.
 fn quiet_start(script: &str) -> String {
-    let is_kept = |line: &&str| {
-        let is_command =
-            line.strip_prefix('.').is_some_and(|it| it.starts_with(char::is_alphabetic));
-        !is_command || line.starts_with(".read") || line.starts_with(".cd")
-    };
-    let kept: Vec<&str> = script.split_inclusive('\n').filter(is_kept).collect();
-    format!(".output /dev/null\n{}\n;\n.output\n", kept.concat())
+    format!(".output /dev/null\n{}\n;\n.output\n{NO_PROGRESS};\n", without_display(script, 0))
+}
+
+fn without_display(script: &str, depth: usize) -> String {
+    Statements::new(script).with_commands(|command| {
+        let (name, argument) = command.split_once(char::is_whitespace).unwrap_or_default();
+        let file = || read_text(at_home(Path::new(argument.trim().trim_matches(['"', '\'']))));
+        match name {
+            ".read" if depth < READ_DEPTH_MAX => match file() {
+                Ok(inner) => without_display(&inner, depth + 1) + "\n;\n",
+                Err(_) => command.to_owned(),
+            },
+            ".read" | ".cd" => command.to_owned(),
+            _ => String::new(),
+        }
+    })
+}
+
+/// Expands a leading tilde, as DuckDB does.
+pub(super) fn at_home(path: &Path) -> PathBuf {
+    let parts = path.strip_prefix("~").ok().zip(std::env::home_dir());
+    parts.map_or_else(|| path.to_owned(), |(rest, home)| home.join(rest))
 }
 
 /// pip installs a script that starts DuckDB, and a signal must end both: `is_apart` gives them a

@@ -9,8 +9,9 @@ use ottla_common::quantities::count_of;
 use ottla_operations::sql::{Statements, literal};
 
 use super::cleaning::Cleaning;
-use super::engine::{Engine, Sink};
+use super::engine::{Engine, Sink, at_home};
 use crate::output::misuse;
+use crate::threads::on_thread;
 
 pub(super) struct Export {
     path: PathBuf,
@@ -44,9 +45,9 @@ impl Export {
             }
         };
         // No shell expands the tilde in `--output=~/a.csv`.
-        let at_home = path.strip_prefix("~").ok().zip(std::env::home_dir());
-        let path = at_home.map_or_else(|| path.to_owned(), |(rest, home)| home.join(rest));
         let is_url = path.to_string_lossy().contains("://");
+        // A script may change DuckDB's folder.
+        let path = if is_url { path.to_owned() } else { std::path::absolute(at_home(path))? };
         Ok(Self { path, format, cleaning: cleaning.filter(|_| !is_url) })
     }
 
@@ -64,8 +65,9 @@ impl Export {
         let is_replaced = target.is_file() || !target.exists();
         let name = format!(".ottla-sql-{:016x}", fastrand::u64(..));
         let draft = is_replaced.then(|| Draft(target.with_file_name(name)));
-        let file =
-            File::create(draft.as_ref().map_or(&target, |it| &it.0)).with_context(unwritable)?;
+        let created = draft.as_ref().map_or(&target, |it| &it.0).clone();
+        // Opening a named pipe waits for its reader.
+        let file = on_thread(|| File::create(created)).await.with_context(unwritable)?;
         let sink = Sink { cleaning, file, name: path.display().to_string() };
         let defused = engine.export(before, &copy("/dev/stdout"), Some(sink)).await?;
         if let Some(draft) = draft {

@@ -40,7 +40,7 @@ impl Input {
             }
             None if io::stdin().is_terminal() && has_topics => return Ok(Self::Shell),
             None if io::stdin().is_terminal() => {
-                return Err(misuse("give a statement, or name the shell's topics with --topic"));
+                return Err(misuse("give a statement; --topic without --output opens the shell"));
             }
             None if has_topics && !is_file => return Ok(Self::Stream),
             Some(_) | None => {

@@ -45,7 +45,6 @@ impl Kind {
             Some("NoOpMessageFormatter") => Ok(Self::NoOp),
             Some("OffsetsMessageFormatter") => Ok(Self::Internal(Offsets, 0, 1)),
             Some("GroupMetadataMessageFormatter") => Ok(Self::Internal(Offsets, 2, 2)),
-            Some("ConsumerGroupMessageFormatter") => Ok(Self::Internal(Offsets, 3, 8)),
             Some("ShareGroupMessageFormatter") => Ok(Self::Internal(Offsets, 10, 15)),
             Some("TransactionLogMessageFormatter") => Ok(Self::Internal(Transactions, 0, 0)),
             Some("ShareGroupStateMessageFormatter") => Ok(Self::Internal(ShareState, 0, 1)),

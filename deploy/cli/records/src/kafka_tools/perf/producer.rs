@@ -143,8 +143,8 @@ fn payloads(arguments: &ProducerPerf) -> anyhow::Result<Option<Arc<Payloads>>> {
     let text = text.with_context(|| format!("cannot read {}", file.display()))?;
     let delimiter = Regex::new(arguments.payload_delimiter.as_deref().unwrap_or("\r\n|\n|\r"));
     let delimiter = delimiter.map_err(|error| misuse(format!("--payload-delimiter: {error}")))?;
-    let values = delimiter.split(&text).filter(|value| !value.is_empty());
-    let values: Vec<String> = values.map(str::to_owned).collect();
+    let mut values: Vec<String> = delimiter.split(&text).map(str::to_owned).collect();
+    while values.pop_if(|last| last.is_empty()).is_some() {}
     anyhow::ensure!(!values.is_empty(), "{} has no values", file.display());
     print(format_args!("Reading payloads from: {}", std::path::absolute(file)?.display()))?;
     print(format_args!("Number of records read: {}", values.len()))?;
