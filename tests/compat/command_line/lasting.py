@@ -68,6 +68,12 @@ def members(group: str) -> list[Any]:
     return [json.loads(line) for line in ottla("groups", "members", group, "--json").stdout.splitlines()]
 
 
+def lag_of(group: str) -> int | None:
+    """In the one partition of the group."""
+    lines = ottla("lag", group, "--json").stdout.splitlines()
+    return json.loads(lines[0])["lag"] if lines else None
+
+
 def behind_a_full_pipe(cluster: Cluster, protocol: str) -> list[str]:
     """Returns what two members print, of which the first is blocked when the second joins."""
     consume = ["consume", "jobs", "-f", "--group", protocol, "--protocol", protocol]
@@ -124,8 +130,27 @@ def a_blocked_member_steps_aside_and_repeats_nothing_that_nobody_else_has_read(s
             printed, said = blocked.communicate(timeout=TIMEOUT_S)
         finally:
             blocked.kill()
-    assert "leaves group both" in said, said
+    assert "left group both" in said, said
     assert [int(line.split()[0]) for line in printed.splitlines()] == list(range(2000))
+
+
+def a_member_that_has_left_commits_nothing_at_its_end(servers: Servers) -> None:
+    cluster = Cluster(servers, 1)
+    cluster.start()
+    must("produce", "jobs", stdin="".join(f"{n} {'x' * 500}\n" for n in range(2000)))
+    consume = ["consume", "jobs", "-f", "--group", "late", "--protocol", "classic"]
+    with subprocess.Popen([OTTLA, *consume], stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as blocked:
+        try:
+            until(lambda: lag_of("late") == 2000, "it has committed its start")
+            second = cluster.background("second", *consume)
+            until(lambda: second() and lag_of("late") == 0, "the second member has read all")
+            servers.processes[-1].signal(signal.SIGTERM)
+            until(lambda: not members("late"), "the group is empty")
+            blocked.terminate()
+            blocked.communicate(timeout=TIMEOUT_S)
+        finally:
+            blocked.kill()
+    assert lag_of("late") == 0
 
 
 def a_group_continues_in_a_partition_that_was_quiet(servers: Servers) -> None:
@@ -208,6 +233,7 @@ def main() -> None:
     for check in (
         a_member_outlasts_a_full_pipe_and_hands_over_without_a_gap,
         a_blocked_member_steps_aside_and_repeats_nothing_that_nobody_else_has_read,
+        a_member_that_has_left_commits_nothing_at_its_end,
         a_group_continues_in_a_partition_that_was_quiet,
         commands_wait_for_brokers_beyond_their_timeout,
         a_member_follows_its_group_away_from_a_frozen_broker,

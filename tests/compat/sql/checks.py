@@ -263,6 +263,12 @@ def statements_come_as_people_keep_them():
         assert must("sql", "kept.sql") == "n\n1\n", saved
     must("sql", "--output", "kept.csv", stdin=f"create macro one() as 1; select one();\n{text}")
     assert open(os.path.join(SCRATCH, "kept.csv")).read() == "n\n1\n"
+    os.makedirs(os.path.join(SCRATCH, "inner"))
+    for folder, rate in ("", 1), ("inner", 2):
+        with open(os.path.join(SCRATCH, folder, "rate.sql"), "w") as file:
+            file.write(f"create macro rate() as {rate};\n")
+    must("sql", "--output", "rate.csv", stdin=".cd inner\n.read rate.sql\nselect rate() as rate;\n")
+    assert open(os.path.join(SCRATCH, "rate.csv")).read() == "rate\n2\n"
     fails("has no statement", stdin="-- nothing\n")
 
 

@@ -5,6 +5,9 @@ use super::Place;
 /// Of DuckDB's widest decimal.
 pub(super) const DIGITS_MAX: usize = 38;
 
+/// Of a decimal that no schema declares. With more, ordinary products and sums overflow.
+pub(super) const SCALE_MAX: usize = 9;
+
 /// Any whole number of this many characters fits a double, and any double has at most the second
 /// number of digits.
 const SHORT_LENGTH_MAX: usize = 15;
@@ -79,8 +82,9 @@ impl Numbers {
         self.widen(digits, place);
         // Without an exponent, a large number is rather an ID with `.0` than a double.
         let is_large = digits.whole > SHORT_LENGTH_MAX && digits.scale == 0;
+        let is_amount = significant > SHORT_LENGTH_MAX && (1..=SCALE_MAX).contains(&digits.scale);
         let may_be_rounded =
-            significant > DOUBLE_DIGITS_MAX || is_large && !text.contains(['e', 'E']);
+            significant > DOUBLE_DIGITS_MAX || is_amount || is_large && !text.contains(['e', 'E']);
         if may_be_rounded && !is_double(text, significant) {
             self.long.get_or_insert(place);
         }
@@ -161,6 +165,21 @@ mod tests {
             ("-0.0", 0, 0, 0),
         ] {
             assert_eq!(measure(text), (Digits { whole, scale }, significant), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_number_is_long_if_no_double_has_its_digits() {
+        for (text, is_long) in [
+            ("99999999999999.99", true),
+            ("99999999999999.98", false),
+            ("0.30000000000000004", false),
+            ("0.10000000000000000555", false),
+            ("0.10000000000000000001", true),
+        ] {
+            let mut numbers = Numbers::default();
+            numbers.add_fraction(text, Place::default());
+            assert_eq!(numbers.long.is_some(), is_long, "{text}");
         }
     }
 }

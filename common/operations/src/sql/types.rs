@@ -4,15 +4,12 @@ use std::collections::HashSet;
 use std::fmt;
 
 use super::column::{Column, FIELDS_MAX, Family};
-use super::numbers::{DIGITS_MAX, Digits, Numbers, Width};
+use super::numbers::{DIGITS_MAX, Digits, Numbers, SCALE_MAX, Width};
 use super::{Place, identifier};
 
 /// Beyond these, DuckDB takes long to bind a type: the levels, and the fields inside one column.
 const DEPTH_MAX: usize = 64;
 const PARTS_MAX: usize = 20_000;
-
-/// Of a decimal that no schema declares. With more, ordinary products and sums overflow.
-const SCALE_MAX: usize = 9;
 
 const AS_JSON: &str = "so it is JSON, which compares as text with its quotes (->>'$' after a field \
                        gives its text)";

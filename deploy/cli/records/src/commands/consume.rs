@@ -108,7 +108,8 @@ pub struct ConsumeArguments {
     null: Option<String>,
     /// Join this consumer group, and commit the offsets of printed records. The start then applies
     /// to partitions without a committed offset only, and --exit-at-end to the partitions that this
-    /// member is assigned.
+    /// member is assigned. A member whose output is blocked leaves the group until it is read:
+    /// after 10 s if a rebalance waits, and else after 5 minutes.
     #[arg(short, long, conflicts_with = "partition")]
     group: Option<String>,
     /// The group protocol, classic or consumer [default: the newest that the broker offers]

@@ -209,12 +209,7 @@ impl Reader<'_> {
             }
             if self.backlog.is_empty() {
                 let fetched = self.partitions.poll().await?;
-                // Without a commit, the next member would start at a later end, and skip records.
-                for (name, offset) in self.partitions.take_starts() {
-                    if !self.written.contains_key(&name) {
-                        self.next.entry(name).or_insert(offset);
-                    }
-                }
+                self.commit_starts().await?;
                 let Some(fetched) = fetched else {
                     self.finished.timed_out = true;
                     break;
@@ -235,6 +230,20 @@ impl Reader<'_> {
             }
         }
         self.until_arrived().await
+    }
+
+    /// Without a commit, the next member would start at a later end, and skip records.
+    async fn commit_starts(&mut self) -> anyhow::Result<()> {
+        let starts = self.partitions.take_starts();
+        if starts.is_empty() {
+            return Ok(());
+        }
+        for (name, offset) in starts {
+            if !self.written.contains_key(&name) {
+                self.next.entry(name).or_insert(offset);
+            }
+        }
+        self.send_offsets().await
     }
 
     /// Stays in the group while the output blocks. A rebalance waits a little, so that these records
@@ -271,10 +280,6 @@ impl Reader<'_> {
 
     /// Leaves the group until the write ends, so that a forgotten pager holds up nobody.
     async fn step_aside(&mut self) -> anyhow::Result<()> {
-        let group = printable(&self.role.group);
-        eprintln!(
-            "Note: the output is blocked, so this member leaves group {group} until it is read"
-        );
         self.commit().await?;
         if let Err(error) = self.coordinator.watching(self.member.leave()).await {
             tracing::debug!(%error, "cannot leave the group; the session will expire");
@@ -282,6 +287,9 @@ impl Reader<'_> {
         let mut left_at = std::mem::take(&mut self.written);
         self.release(&BTreeSet::new());
         let pieces = self.printer.finish().await?;
+        // Not earlier: standard error may be the same full pipe.
+        let group = printable(&self.role.group);
+        eprintln!("Note: this member left group {group} while its output was blocked");
         self.count(pieces);
         left_at.append(&mut self.written);
         self.left_at.append(&mut left_at);
@@ -479,7 +487,8 @@ impl Reader<'_> {
             |(name, next): &(&TopicPartition, &i64)| self.committed.get(*name) != Some(*next);
         let news = self.next.iter().filter(is_new).map(|(name, next)| (name.clone(), *next));
         let news: BTreeMap<TopicPartition, i64> = news.collect();
-        if news.is_empty() || !self.role.commits {
+        // An empty group would take an outsider's offsets, over those of its last members.
+        if news.is_empty() || !self.role.commits || self.member.epoch() < 0 {
             return Ok(());
         }
         match self.coordinator.watching(self.member.commit(&news)).await {

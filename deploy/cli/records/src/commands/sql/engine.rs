@@ -170,19 +170,25 @@ impl Engine {
 
 /// Keeps the settings and macros of a script, and drops what it prints and how it wants results.
 fn quiet_start(script: &str) -> String {
-    format!(".output /dev/null\n{}\n;\n.output\n{NO_PROGRESS};\n", without_display(script, 0))
+    let kept = without_display(script, &mut PathBuf::new(), 0);
+    format!(".output /dev/null\n{kept}\n;\n.output\n{NO_PROGRESS};\n")
 }
 
-fn without_display(script: &str, depth: usize) -> String {
+/// `folder` follows the script's `.cd`.
+fn without_display(script: &str, folder: &mut PathBuf, depth: usize) -> String {
     Statements::new(script).with_commands(|command| {
         let (name, argument) = command.split_once(char::is_whitespace).unwrap_or_default();
-        let file = || read_text(at_home(Path::new(argument.trim().trim_matches(['"', '\'']))));
+        let path = folder.join(at_home(Path::new(argument.trim().trim_matches(['"', '\'']))));
         match name {
-            ".read" if depth < READ_DEPTH_MAX => match file() {
-                Ok(inner) => without_display(&inner, depth + 1) + "\n;\n",
+            ".read" if depth < READ_DEPTH_MAX => match read_text(path) {
+                Ok(inner) => without_display(&inner, folder, depth + 1) + "\n;\n",
                 Err(_) => command.to_owned(),
             },
-            ".read" | ".cd" => command.to_owned(),
+            ".read" => command.to_owned(),
+            ".cd" => {
+                *folder = path;
+                command.to_owned()
+            }
             _ => String::new(),
         }
     })
