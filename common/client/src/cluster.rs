@@ -42,7 +42,7 @@ use waits::{Waiting, Waits};
 /// How long to wait for a server before trying the next one in parallel.
 const STAGGER: Duration = Duration::from_millis(500);
 
-/// A broker that has left a request unanswered for this long may be frozen, so others are preferred.
+/// A broker that leaves a request unanswered for this long may be frozen, so others are preferred.
 const STALLED_AFTER: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -493,16 +493,14 @@ mod tests {
 
     #[tokio::test]
     async fn another_broker_answers_in_place_of_one_that_is_frozen() {
-        let fake = FakeCluster::start(2, 1).await;
+        let (fake, other) = (FakeCluster::start(1, 1).await, FakeCluster::start(1, 1).await);
         let cluster = Cluster::connect(&[fake.address()], ClusterOptions::default()).await.unwrap();
-        let addresses =
-            Vec::from_iter(cluster.metadata().brokers.values().map(BrokerNode::address));
-        let frozen = cluster.open(&addresses[1]).await.unwrap();
+        let frozen = cluster.open(&other.address()).await.unwrap();
         let ask = |connection: Connection| {
-            let is_frozen = connection.address() == addresses[1];
+            let is_frozen = connection.address() == other.address();
             async move { if is_frozen { std::future::pending().await } else { Ok(connection) } }
         };
-        assert_eq!(cluster.hedged(frozen, ask).await.unwrap().address(), addresses[0]);
+        assert_eq!(cluster.hedged(frozen, ask).await.unwrap().address(), fake.address());
     }
 
     #[tokio::test]

@@ -2,7 +2,8 @@
 //! share.
 
 use std::collections::VecDeque;
-use std::io::{ErrorKind, IoSlice};
+use std::io::ErrorKind::UnexpectedEof;
+use std::io::IoSlice;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -217,7 +218,7 @@ where
                         Err(reason) => reason.to_owned(),
                     },
                     // TLS reports a connection that ends without its farewell as an error.
-                    Some(Err(FrameError::Io(error))) if error.kind() == ErrorKind::UnexpectedEof => {
+                    Some(Err(FrameError::Io(cause))) if cause.kind() == UnexpectedEof => {
                         CLOSED.to_owned()
                     }
                     Some(Err(error)) => error.to_string(),

@@ -112,7 +112,7 @@ fn a_group_reads_all_records_and_ends() {
 #[test]
 fn lines_without_the_key_separator_are_reported() {
     let fixture = Fixture::start();
-    let file = fixture.file("fruit", b"a:apple\nbanana\n\n");
+    let file = fixture.file("fruit", b"a:apple\nbanana\ncherry\n\n");
     let output = fixture.run(&["produce", "fruit", "-K", ":", &file]);
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
     let warning = format!(

@@ -1,4 +1,4 @@
-//! Finds the fields that a newer schema has renamed: by an alias in Avro, by the number in Protobuf.
+//! Finds the fields that a newer schema has renamed: by alias in Avro, by number in Protobuf.
 
 use std::collections::{HashMap, HashSet};
 

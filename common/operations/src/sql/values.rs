@@ -1,5 +1,5 @@
-//! The values of a table, learnt apart for each schema: it says what their strings mean, and a newer
-//! one may rename their fields. Values without a schema are one more such variant.
+//! The values of a table, learnt apart for each schema: it says what their strings mean, and a
+//! newer one may rename their fields. Values without a schema are one more such variant.
 
 use std::collections::{BTreeSet, HashMap};
 

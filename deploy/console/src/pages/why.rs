@@ -74,7 +74,9 @@ fn finding(visit: &Visit, verdict: Verdict, finding: &Finding) -> Markup {
             @if has_step {
                 section {
                     h3 { "Next step" }
-                    @if let Some(step) = &finding.next_step { p { (ui::with_flags(&ui::message(step))) } }
+                    @if let Some(step) = &finding.next_step {
+                        p { (ui::with_flags(&ui::message(step))) }
+                    }
                     @if let Some(command) = &command { (ui::command(command)) }
                     @if let Some(at) = &finding.record {
                         a.button.primary href=(links::record(&at.topic, at.partition, at.offset)) {

@@ -73,7 +73,9 @@ async fn the_cluster_is_healthy_again_only_when_a_restarted_broker_is_in_sync() 
     let operator = Operator::new().await;
     let mut brokers = cluster(2, &[("__consumer_offsets", &[1, 2]), ("orders", &[1, 2])]).await;
     let healthy = operator.json(&brokers, &["cluster", "health", "--wait"]).await;
-    assert_eq!(healthy, json!({ "healthy": true, "brokers": 2, "partitions": 2, "problems": [] }));
+    let expected =
+        json!({ "healthy": true, "brokers": 2, "partitions": 2, "problems": [], "warnings": [] });
+    assert_eq!(healthy, expected);
     let few = operator.run(&brokers, &["cluster", "health", "--brokers", "3"]).await;
     assert!(few.code == 1 && few.stdout.contains("2 of 3 brokers are running"), "{few:?}");
 

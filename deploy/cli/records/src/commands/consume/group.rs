@@ -246,8 +246,8 @@ impl Reader<'_> {
         self.send_offsets().await
     }
 
-    /// Stays in the group while the output blocks. A rebalance waits a little, so that these records
-    /// are committed before another member gets their partitions.
+    /// Stays in the group while the output blocks. A rebalance waits a little, so that these
+    /// records are committed before another member gets their partitions.
     async fn print(&mut self, pieces: Vec<Piece>) -> anyhow::Result<()> {
         self.printer.start(pieces);
         let (mut due, mut has_waited) = (HeartbeatResult::Steady, false);

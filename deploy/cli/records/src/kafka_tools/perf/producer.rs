@@ -110,8 +110,8 @@ pub(crate) async fn run(arguments: &ProducerPerf) -> anyhow::Result<()> {
     };
     if warmup > 0 {
         print(format_args!(
-            "Warmup first {warmup} records. Steady state results will print after the complete test \
-             summary."
+            "Warmup first {warmup} records. Steady state results will print after the complete \
+             test summary."
         ))?;
     }
     let counters = Arc::new(Counters::with_warmup(warmup));
