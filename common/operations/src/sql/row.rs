@@ -255,8 +255,11 @@ impl<'a> Rows<'a> {
             self.push_number(VARIANT, variant as i64);
         }
         self.line.extend(VALUE.as_bytes());
-        let unbroken = |byte: &u8| if matches!(byte, b'\n' | b'\r') { b' ' } else { *byte };
-        self.line.extend(json.as_bytes().iter().map(unbroken));
+        if memchr::memchr2(b'\n', b'\r', json.as_bytes()).is_none() {
+            self.line.extend(json.as_bytes());
+        } else {
+            self.line.extend(json.replace(['\n', '\r'], " ").as_bytes());
+        }
     }
 
     /// `reason` says why it has no fields.
