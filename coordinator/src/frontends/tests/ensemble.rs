@@ -284,12 +284,19 @@ async fn without_a_leader_zookeepers_and_kafkas_clients_are_sent_to_the_next_mem
     trio.stop_one(2).await;
     trio.stop_one(3).await;
     let mut leadership = trio.server(1).ensemble().leadership();
-    leadership.wait_for(|now| now.leader_id.is_none()).await.unwrap();
     let hello = ConnectRequest { time_out: 10_000, ..ConnectRequest::default() };
-    assert!(ZooKeeperClient::hello(trio.address(1), &hello).await.is_none());
-    // Brokers may have registered with the others.
     let (address, options) = (trio.address(1).to_string(), ClientOptions::default());
-    assert!(Connection::connect(&address, &options).await.is_err());
+    loop {
+        leadership.wait_for(|now| now.leader_id.is_none()).await.unwrap();
+        let has_session = ZooKeeperClient::hello(trio.address(1), &hello).await.is_some();
+        // Brokers may have registered with the others.
+        let is_connected = Connection::connect(&address, &options).await.is_ok();
+        if !has_session && !is_connected {
+            break;
+        }
+        // The last vote of a stopped member can still make a leader for a moment.
+        assert!(leadership.has_changed().unwrap(), "{has_session}, {is_connected}");
+    }
     trio.stop().await;
 }
 
