@@ -1,5 +1,5 @@
 //! The request handlers, one file for each API. [`APIS`] lists them; both the dispatch of requests
-//! and the ApiVersions response use it. `not_offered.md` lists what is missing, and why.
+//! and the ApiVersions response use it. `docs/reference/kafka-protocol.md` lists what is missing.
 //!
 //! A handler authorizes and validates the request, calls one part of the broker, and fills the
 //! response. Errors that the protocol can express are data in the response; an `Err` closes the

@@ -48,6 +48,12 @@ pub struct ClientOptions {
     pub security: ClientSecurity,
 }
 
+/// The pauses after refused logins. With their jitter they last at least the second that Amazon MSK
+/// asks for.
+pub fn login_backoff() -> crate::backoff::Backoff {
+    crate::backoff::Backoff::new(1_250, 5_000)
+}
+
 impl Default for ClientOptions {
     fn default() -> Self {
         Self {

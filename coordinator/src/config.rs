@@ -36,6 +36,7 @@
 //! [`access`] has the options for logins, [`zookeeper`] those for TLS, [`kerberos`] its own.
 
 pub(crate) mod access;
+pub mod identity;
 mod jaas;
 pub mod kerberos;
 pub mod members;
@@ -140,12 +141,7 @@ impl Config {
 
     /// Parses settings. Unknown names are errors. Reports all errors together.
     pub fn from_settings(settings: &Settings) -> Result<Self, ConfigError> {
-        if let Some(setting) = settings.get("log.dirs")
-            && ["listeners", "node.id", "broker.id"].iter().any(|key| settings.get(key).is_some())
-        {
-            let reason = "this is a broker's file, for \"ottla broker\"".to_owned();
-            return Err(ConfigError::Malformed { place: setting.place.clone(), reason });
-        }
+        refuse_a_brokers_file(settings)?;
         let mut mistakes = Mistakes::default();
         let keys = || {
             KEYS.into_iter()
@@ -219,6 +215,16 @@ impl Config {
         mistakes.check()?;
         Ok(config)
     }
+}
+
+fn refuse_a_brokers_file(settings: &Settings) -> Result<(), ConfigError> {
+    if let Some(setting) = settings.get("log.dirs")
+        && ["listeners", "node.id", "broker.id"].iter().any(|key| settings.get(key).is_some())
+    {
+        let reason = "this is a broker's file, for \"ottla broker\"".to_owned();
+        return Err(ConfigError::Malformed { place: setting.place.clone(), reason });
+    }
+    Ok(())
 }
 
 fn brokers_judge_certificates(settings: &Settings) -> Result<bool, ConfigError> {

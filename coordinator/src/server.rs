@@ -349,7 +349,8 @@ pub(crate) fn first_membership(config: &Config) -> Membership {
     }
 }
 
-fn membership_of(configured: &BTreeMap<MemberId, ConfiguredMember>) -> Membership {
+/// The members of a configuration, as those of an ensemble that has no ID yet.
+pub fn membership_of(configured: &BTreeMap<MemberId, ConfiguredMember>) -> Membership {
     let members = configured.iter().map(|(id, configured)| {
         let ConfiguredMember { peer_address, election_address, client_address, is_observer } =
             configured.clone();

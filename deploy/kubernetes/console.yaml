@@ -1,4 +1,5 @@
 # Generated from the Helm chart by deploy/helm/make-manifests. The pods need the secrets that make-secrets prints.
+# Replace the image "ottla" by the one that you have built.
 ---
 apiVersion: v1
 kind: ConfigMap

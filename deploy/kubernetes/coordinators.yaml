@@ -1,4 +1,5 @@
 # Generated from the Helm chart by deploy/helm/make-manifests. The pods need the secrets that make-secrets prints.
+# Replace the image "ottla" by the one that you have built.
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -130,6 +131,8 @@ spec:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
           whenUnsatisfiable: DoNotSchedule
+          # Otherwise a tainted node, such as the control plane, counts as an empty one, and no other may take a second pod.
+          nodeTaintsPolicy: Honor
           labelSelector:
             matchLabels:
               app.kubernetes.io/name: ottla

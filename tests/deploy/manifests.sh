@@ -10,7 +10,7 @@ PATH=$binaries:$PATH
 environment=$(venv manifests kubernetes-validate)
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
-"$top/deploy/kubernetes/make-secrets" test "$work/secure" >"$work/secrets.yaml"
+"$top/deploy/kubernetes/make-secrets" --new test "$work/secure" >"$work/secrets.yaml"
 "$environment/bin/kubernetes-validate" --strict "$work/secrets.yaml" "$top"/deploy/kubernetes/*.yaml
 
 if docker compose version >/dev/null 2>&1; then

@@ -23,6 +23,10 @@ linked_crates_are_listed() {
     sed -n 's/^\([^ ]*\) \([0-9][^ ]*\): .*/\1-\2/p' "$licenses" | sort -u >listed
     grep -q '^tokio-' linked && ! comm -23 linked listed | grep .
 }
+image_has_its_files() {
+    local file=archive/share/ottla/container/Containerfile
+    [ "$(grep -c ^FROM $file) $(grep -c ^COPY $file)" = "1 2" ] && awk '/^COPY/ { print "archive/" $2 }' $file | xargs ls
+}
 lacks() { ! grep "$@"; }
 
 check "the release is built" release
@@ -40,6 +44,7 @@ check "the licence of a bundled C library is there" grep -E '^zstd-sys .*, zstd/
 check "crates of the tests are not listed" lacks '^proptest ' "$licenses"
 check "the chart has its alerts" cmp ottla/files/monitoring/alerts.yml "$top/deploy/monitoring/alerts.yml"
 check "the archive has the chart's make-secrets" test -x archive/share/ottla/kubernetes/make-secrets
+check "the archive has all that its Containerfile copies" image_has_its_files
 check "the archive has the tutorial" test -s archive/share/doc/ottla/docs/start/tutorial.md
 check "the archive's programs run the README's cluster" "$top/tests/manual/pages.py" archive/bin README.md
 echo "release: $passed passed, 0 failed"

@@ -7,8 +7,9 @@ import sys
 from pathlib import Path
 
 TOP = Path(__file__).resolve().parents[2]
-FOLDERS = ["broker", "common", "coordinator", "deploy", "docs", "tests"]
-TEXTS = {".md", ".rs", ".py", ".sh", ".yml", ".yaml", ".tpl", ".txt", ".properties", ".service", ".js", ".json", ""}
+FOLDERS = [".ci", "broker", "common", "coordinator", "deploy", "docs", "tests"]
+TEXTS = {".md", ".rs", ".py", ".sh", ".yml", ".yaml", ".tpl", ".txt", ".properties", ".service", ".js", ".json", ".toml",
+         ".tsv", ""}
 
 
 def files():
@@ -52,7 +53,11 @@ def main():
                 problems.append(f"{place}: {target.name} has no heading #{anchor}")
     index = TOP / "docs/README.md"
     listed = {index, *(target for _, target, _ in links(index))}
-    pages = (page for page in files() if page.suffix == ".md" and page.is_relative_to(index.parent))
+    pages = [page for page in files() if page.suffix == ".md" and page.is_relative_to(index.parent)]
+    # The packages have only the manual and the pages at the top.
+    for page in pages:
+        problems += [f"{page.relative_to(TOP)}:{number}: the packages lack {os.path.relpath(target, TOP)}"
+                     for number, target, _ in links(page) if not target.is_relative_to(index.parent) and target.parent != TOP]
     problems += [f"docs/README.md: add {page.relative_to(TOP)}" for page in pages if page not in listed]
     print(*problems, f"links: {count} checked, {len(problems)} failed", sep="\n")
     sys.exit(bool(problems))

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Types the `console` blocks of the README and the tutorial into a shell, and compares the output with the page's.
+"""Types the `console` blocks of the README, the tutorial and some guides into a shell, and compares the output with the page's.
 
 usage: pages.py FOLDER [PAGE…]        FOLDER has `ottla`
 
@@ -23,7 +23,9 @@ sys.path.insert(0, str(TOP / "tests/harness"))
 from servers import Failed, ports, until  # noqa: E402
 from servers.process import TIMEOUT_S  # noqa: E402
 
-PAGES = ["README.md", "docs/start/tutorial.md"]
+# These expect that `ottla dev` runs. The other pages start their own servers.
+GUIDES = [f"docs/develop/{name}.md" for name in ("queues", "records", "schemas", "transactions")] + ["docs/operate/operations.md"]
+PAGES = ["README.md", "docs/start/tutorial.md", *GUIDES]
 # A page's ports are these, followed by the server's ID.
 PORT_PREFIXES = ["218", "288", "909"]
 # Commands that show a state which a reader reaches by typing more slowly. They change nothing, so the test repeats them.
@@ -97,6 +99,13 @@ class Terminal:
         text = replace_ports(printed[:end.start()].decode(), {ours: its for its, ours in self.prefixes.items()})
         return int(end[1]), [line for line in text.splitlines() if not NOISE.match(line)]
 
+    def start_dev(self):
+        ports = f"--port {self.prefixes['909']}2 --coordinator-port {self.prefixes['218']}1 --registry-port 0 --no-console"
+        status, lines = self.type(f"""mkdir dev; ottla dev {ports} &>dev/dev.log &
+            export OTTLA_BOOTSTRAP_SERVER=127.0.0.1:9092 OTTLA_COORDINATORS=127.0.0.1:2181; ottla cluster health --wait""")
+        if status != 0:
+            raise Failed(f"ottla dev does not start: {lines}")
+
     def close(self):
         # The shell leads a process group of its own, which has all that the page has started.
         os.killpg(self.shell.pid, signal.SIGKILL)
@@ -129,6 +138,8 @@ def follow(binaries, page):
     with tempfile.TemporaryDirectory() as folder:
         terminal = Terminal(binaries, folder)
         try:
+            if page in GUIDES:
+                terminal.start_dev()
             for command, expected in steps:
                 check(terminal, command, expected)
         except Failed:

@@ -8,6 +8,7 @@ mod coordinators;
 mod metadata;
 mod offsets;
 mod pinned;
+mod refused_logins;
 mod retries;
 mod waits;
 
@@ -225,7 +226,7 @@ impl Cluster {
     }
 
     /// Asks another broker too while `first` does not answer, and returns the earlier answer. For
-    /// requests that every broker answers at once, and that change nothing.
+    /// requests that every broker answers at once, and that are safe to repeat.
     async fn hedged<T, A: Future<Output = Result<T, ClientError>>>(
         &self,
         first: Connection,
@@ -317,10 +318,10 @@ impl Cluster {
     }
 
     async fn open(&self, address: &str) -> Result<Connection, ClientError> {
-        let connection = Connection::connect(address, &self.inner.options.client).await?;
-        if let Some(pinned) = &self.inner.pinned {
-            pinned.verify(&connection).await?;
-        }
+        let connect = Connection::connect(address, &self.inner.options.client);
+        let Some(pinned) = &self.inner.pinned else { return connect.await };
+        let connection = pinned.refused_logins.attempt(address, connect).await?;
+        pinned.verify(&connection).await?;
         Ok(connection)
     }
 

@@ -24,12 +24,15 @@ use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::timeout;
 
-use super::ClientOptions;
 use super::error::ClientError;
 use super::security::explain_tls_failure;
 use super::transport::{End, Shared, Unanswered};
 use super::versions::ApiVersionRanges;
+use super::{ClientOptions, login_backoff};
 use crate::tls::Stream;
+
+/// How often a login is repeated that the broker refuses only because of the rate of logins.
+const THROTTLED_LOGIN_RETRIES: usize = 3;
 
 /// A connection to a broker. Clones share it. It closes when the last clone is dropped or after any
 /// failure, and is not reopened: its owner makes a new one.
@@ -71,7 +74,17 @@ impl Connection {
         address: &'a str,
         options: &'a ClientOptions,
     ) -> BoxFuture<'a, Result<Self, ClientError>> {
-        Box::pin(Self::connect_in_time(address, options))
+        Box::pin(async move {
+            let (mut backoff, mut retries) = (login_backoff(), 0..THROTTLED_LOGIN_RETRIES);
+            loop {
+                match Self::connect_in_time(address, options).await {
+                    Err(error) if error.is_throttled_login() && retries.next().is_some() => {
+                        tokio::time::sleep(backoff.next(fastrand::f64())).await;
+                    }
+                    result => return result,
+                }
+            }
+        })
     }
 
     async fn connect_in_time(address: &str, options: &ClientOptions) -> Result<Self, ClientError> {

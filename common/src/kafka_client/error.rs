@@ -134,9 +134,16 @@ impl ClientError {
             | Self::TimedOut { .. }
             | Self::NoLeader { .. }
             | Self::UnknownBroker { .. } => true,
-            Self::Refused { code, .. } => code.is_retriable(),
+            Self::Refused { code, .. } => code.is_retriable() || self.is_throttled_login(),
             _ => false,
         }
+    }
+
+    /// Amazon MSK limits the rate of logins with IAM. Only the text tells such a refusal from that
+    /// of a wrong key.
+    pub(super) fn is_throttled_login(&self) -> bool {
+        let Self::Refused { code, message: Some(message), .. } = self else { return false };
+        *code == ErrorCode::SaslAuthenticationFailed && message.contains("Too many connects")
     }
 
     /// Whether the request may have been executed despite the error.

@@ -7,10 +7,13 @@ use ottla_protocol::messages::ApiKey;
 use ottla_protocol::messages::api_versions::response::ApiVersion;
 use ottla_protocol::messages::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
 use ottla_protocol::messages::heartbeat::{HeartbeatRequest, HeartbeatResponse};
+use ottla_protocol::messages::sasl_authenticate::SaslAuthenticateResponse;
+use ottla_protocol::messages::sasl_handshake::SaslHandshakeResponse;
 use ottla_protocol::request::{ApiRequest, RequestHeader, decode_header};
 use ottla_protocol::response::{ApiResponse, encode_response};
 use ottla_protocol::wire::{Decode, Reader};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
+use tokio::net::TcpListener;
 
 use super::*;
 
@@ -281,6 +284,51 @@ async fn large_records_are_written_whole() {
     for answer in join_all(pending).await {
         answer.unwrap();
     }
+}
+
+/// Serves a login with PLAIN on the next connection, and refuses it if there is a `refusal`.
+async fn answer_login(listener: &TcpListener, refusal: Option<&str>) {
+    let ((mut socket, _), (mut near, mut broker)) = (listener.accept().await.unwrap(), stream());
+    tokio::spawn(async move { tokio::io::copy_bidirectional(&mut socket, &mut near).await });
+    let mut versions = offered(ErrorCode::None);
+    versions.api_keys.extend(
+        [ApiKey::SaslHandshake, ApiKey::SaslAuthenticate].map(|key| ApiVersion {
+            api_key: key.code(),
+            max_version: 1,
+            ..Default::default()
+        }),
+    );
+    let (header, _) = broker.receive().await.unwrap();
+    broker.answer(header.api_version, header.correlation_id, &versions).await;
+    let (header, _) = broker.receive().await.unwrap();
+    broker.answer(1, header.correlation_id, &SaslHandshakeResponse::default()).await;
+    let (header, _) = broker.receive().await.unwrap();
+    let response = SaslAuthenticateResponse {
+        error_code: refusal.map_or(0, |_| ErrorCode::SaslAuthenticationFailed.code()),
+        error_message: refusal.map(Into::into),
+        ..Default::default()
+    };
+    broker.answer(1, header.correlation_id, &response).await;
+}
+
+#[tokio::test]
+async fn a_login_is_repeated_only_if_it_was_refused_for_the_rate_of_logins() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let mut properties = crate::config::Settings::new();
+    let text = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.username=a\n\
+                sasl.password=b";
+    properties.add_properties("client", text).unwrap();
+    let security = ClientSecurity::from_properties(&properties).unwrap();
+    let options = ClientOptions { security, ..ClientOptions::default() };
+    tokio::spawn(async move {
+        for refusal in [Some("[7f]: Too many connects"), None, Some("[7f]: Access denied")] {
+            answer_login(&listener, refusal).await;
+        }
+    });
+    Connection::connect(&address, &options).await.unwrap();
+    let error = Connection::connect(&address, &options).await.unwrap_err();
+    assert!(error.to_string().contains("Access denied") && !error.is_retriable(), "{error}");
 }
 
 #[tokio::test]

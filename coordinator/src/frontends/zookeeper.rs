@@ -2,7 +2,7 @@
 //! `translate` converts them to requests, and `reply` converts the answers back; `connection`
 //! serves a connection. What a request does is decided in `crate::requests`.
 //!
-//! `not_offered.md` in this folder lists what is missing compared with ZooKeeper, and why.
+//! `docs/reference/zookeeper-protocol.md` lists what is missing compared with ZooKeeper, and why.
 
 mod connection;
 mod handshake;

@@ -1,8 +1,12 @@
 # TLS, logins and ACLs are always on. Their secrets come from deploy/kubernetes/make-secrets; see docs/operate/kubernetes.md.
 
-# The image that you have built from deploy/container/Containerfile, with its registry and tag.
-image: ottla
+# Required: the image that you have built from deploy/container/Containerfile, with its registry and tag.
+image: ""
+# Always, IfNotPresent or Never. Empty for Kubernetes' choice, which is Always for the tag "latest" and for no tag.
+imagePullPolicy: ""
 imagePullSecrets: []
+# For pods with IPv6 addresses. The servers then listen on those too.
+ipv6: false
 
 coordinators:
   # 1, 3 or 5. Choose before the first installation: the ensemble's log decides who belongs to it afterwards.
@@ -23,12 +27,16 @@ brokers:
   replicas: 3
   storage: 100Gi
   storageClass: ""
+  # A broker sizes its buffers by its memory limit, or else by the node's memory. With this request and no limit of yours, the
+  # limit is 2Gi. If you change the request, set a limit of about twice as much.
   resources:
     requests: {cpu: 250m, memory: 1Gi}
   spreadOver: [kubernetes.io/hostname]
+  # The zone of each pod, from broker-0 on. It becomes broker.rack. Without it, two replicas of a partition may share a zone.
+  racks: []
   nodeSelector: {}
   tolerations: []
-  # Further keys of broker.properties, such as "num.partitions: 6".
+  # Further keys of broker.properties, such as "num.partitions: 6". Numbers of 16 digits or more may need quotes.
   config: {}
 
 # A bucket in S3, for tiered storage and the backup of the whole cluster.
@@ -54,6 +62,10 @@ external:
   firstNodePort: 30094
   # The networks that a load balancer accepts; empty for all.
   sourceRanges: []
+  # Whether a load balancer also gets node ports, to which sourceRanges does not apply. Some providers need them.
+  loadBalancerNodePorts: true
+  # Local lets the brokers see their clients' addresses, if the load balancer keeps them. With Cluster they see those of nodes.
+  trafficPolicy: Cluster
   annotations: {}
 
 # The web console, over HTTPS. People log in with their user of the cluster.

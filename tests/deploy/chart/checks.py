@@ -27,7 +27,8 @@ def check(what, holds, seen=""):
 
 
 def helm_template(values):
-    return attempt("helm", "template", "ottla", CHART, "--kube-version=1.30.0", "--values=-", stdin=json.dumps(values))
+    return attempt("helm", "template", "ottla", CHART, "--kube-version=1.30.0", "--values=-",
+                   stdin=json.dumps({"image": "ottla", **values}))
 
 
 def render(values):
@@ -38,7 +39,8 @@ def render(values):
 
 
 def make_secrets(*options, namespace=NAMESPACE, folder=SECURE):
-    run("kubectl", "apply", "-f", "-", stdin=run(DEPLOY / "kubernetes/make-secrets", *options, namespace, folder))
+    verb = ["create", "--save-config"] if "--new" in options else ["apply", "--warnings-as-errors"]
+    run("kubectl", *verb, "-f", "-", stdin=run(DEPLOY / "kubernetes/make-secrets", *options, namespace, folder))
 
 
 def check_templates():
@@ -56,6 +58,11 @@ def check_templates():
                           ({"bucket": {"credentials": "environment"}}, "bucket.url is missing"),
                           ({"bucket": {"url": "s3://b", "credentials": "container"}}, "needs bucket.endpoint"),
                           ({"bucket": {"url": "s3://b", "endpoint": "amazon", "credentials": "environment"}}, "needs bucket.secret"),
+                          ({"image": ""}, "set image"),
+                          ({"brokers": {"config": {"log.retention.ms": 2**63 - 1}}}, "log.retention.ms in quotes"),
+                          ({"coordinators": {"config": {"container.unused.max.ms": 2**53 + 1}}}, "in quotes"),
+                          ({"brokers": {"racks": ["a", "b"]}}, "an entry for each"),
+                          ({"external": {"type": "NodePort", "loadBalancerNodePorts": False}}, "loadBalancerNodePorts"),
                           ({"external": {"type": "NodePort", "sourceRanges": ["192.0.2.0/24"]}}, "sourceRanges")]:
         result = helm_template(values)
         check(f"{values} is refused", result.returncode != 0 and cause in result.stderr, result.stderr)
@@ -65,6 +72,15 @@ def check_templates():
 
     check("another config restarts the brokers", restarts({"brokers": {"config": {"num.partitions": 2}}}))
     check("more brokers restart none", not restarts({"brokers": {"replicas": 5}}))
+    racks = [render({"brokers": {"racks": ["a", "b", last]}})["StatefulSet", "broker"] for last in "ac"]
+    check("another rack of the last broker restarts the brokers", racks[0] != racks[1])
+    for resources, limits in [({}, {"memory": "2Gi"}), ({"limits": {"cpu": "2"}}, {"cpu": "2", "memory": "2Gi"}),
+                              ({"limits": {"memory": "3Gi"}}, {"memory": "3Gi"}), ({"requests": {"memory": "8Gi"}}, None)]:
+        [container] = render({"brokers": {"resources": resources}})["StatefulSet", "broker"]["spec"]["template"]["spec"]["containers"]
+        check(f"{resources} gives the limits {limits}", container["resources"].get("limits") == limits, container["resources"])
+    without_new_values = {"imagePullPolicy": None, "ipv6": None, "brokers": {"racks": None},
+                          "external": {"domain": "a", "trafficPolicy": None, "loadBalancerNodePorts": None}}
+    check("the stored values of 0.1 still work", render(without_new_values) == render({"external": {"domain": "a"}}))
     small = render({"brokers": {"replicas": 1, "config": {"ssl.principal.mapping.rules": r"RULE:^CN=(\w+)$/$1/"}},
                     "external": {"domain": "kafka.example", "type": "NodePort"}})
     config = small["ConfigMap", "ottla-broker"]["data"]["broker-0.properties"]
@@ -91,32 +107,75 @@ def install():
     for namespace in (NAMESPACE, "plain"):
         run("kubectl", "create", "namespace", namespace)
         run("kubectl", "label", "namespace", namespace, "pod-security.kubernetes.io/warn=restricted")
-    make_secrets(namespace="plain", folder=WORK / "plain")
+    make_secrets("--new", namespace="plain", folder=WORK / "plain")
     result = attempt("kubectl", "apply", "--warnings-as-errors", "-n", "plain", "-f", DEPLOY / "kubernetes")
     check("the plain manifests are valid, and their pods are restricted", result.returncode == 0, result.stderr)
     result = attempt(DEPLOY / "kubernetes/make-secrets", NAMESPACE, WORK / "plain")
     check("the folder of another namespace is refused", result.returncode != 0 and not result.stdout, result.stderr)
 
-    make_secrets()
+    make_secrets("--new")
+    check_authority_stays()
     run("helm", "install", "ottla", CHART, "-n", NAMESPACE, "--set=image=registry.example/ottla:1")
     make_secrets("--external-domain", "kafka.example", "--console-host", "console.example")
     # A renewal, which must keep those names.
     make_secrets()
-    values = {"external": {"domain": "kafka.example", "sourceRanges": ["192.0.2.0/24"]}, "console": {"host": "console.example"},
-              "brokers": {"config": {"log.retention.bytes": 5000000000, "auto.create.topics.enable": False}},
+    values = {"external": {"domain": "kafka.example", "sourceRanges": ["192.0.2.0/24"], "loadBalancerNodePorts": False,
+                           "trafficPolicy": "Local"},
+              "console": {"host": "console.example"}, "imagePullPolicy": "Never",
+              "brokers": {"racks": ["north", "east", "west"],
+                          "config": {"log.retention.bytes": 5000000000, "auto.create.topics.enable": False,
+                                     "log.message.timestamp.after.max.ms": str(2**63 - 1)}},
               "monitoring": {"dashboards": True}}
     result = attempt("helm", "upgrade", "ottla", CHART, "-n", NAMESPACE, "--reuse-values", "--values=-", stdin=json.dumps(values))
     check("the chart installs and upgrades", result.returncode == 0 and "violate" not in result.stderr, result.stderr)
     result = attempt("helm", "upgrade", "ottla", CHART, "-n", NAMESPACE, "--reuse-values", "--set=coordinators.replicas=1")
     check("an upgrade cannot shrink the ensemble", "keep coordinators.replicas at 3" in result.stderr, result.stderr)
     stored = objects(NAMESPACE)
+    for kind in ("broker", "coordinator"):
+        pod = stored["StatefulSet", kind]["spec"]["template"]["spec"]
+        check(f"tainted nodes do not count for {kind}s", pod["topologySpreadConstraints"][0]["nodeTaintsPolicy"] == "Honor")
+        check(f"{kind}s have the pull policy", pod["containers"][0]["imagePullPolicy"] == "Never")
+    service = stored["Service", "broker-0-external"]["spec"]
+    check("a load balancer has no node port, and keeps addresses",
+          "nodePort" not in service["ports"][0] and service["externalTrafficPolicy"] == "Local", service)
+    run("kubectl", "delete", "statefulset", "broker", "coordinator", "-n", NAMESPACE)
+    run("helm", "upgrade", "ottla", CHART, "-n", NAMESPACE, "--reuse-values",
+        "--set=brokers.storage=200Gi,coordinators.replicas=1,brokers.replicas=1,ipv6=true")
+    single = objects(NAMESPACE)
+    check("without their StatefulSets, storage and members can change", single["StatefulSet", "coordinator"]["spec"]["replicas"] == 1)
     for server in servers:
         server.kill()
-    return stored
+    return stored, single
+
+
+def check_authority_stays():
+    """The guide's commands, in a working folder that lacks the cluster's authority."""
+    script, before = DEPLOY / "kubernetes/make-secrets", objects(NAMESPACE)
+    result = attempt(script, NAMESPACE, WORK / "elsewhere")
+    check("a renewal makes no authority", result.returncode != 0 and not result.stdout and "--new" in result.stderr, result)
+    result = attempt(script, "--new", NAMESPACE, SECURE)
+    check("--new keeps an authority", result.returncode != 0 and not result.stdout, result)
+    result = attempt("kubectl", "create", "--save-config", "-f", "-", stdin=run(script, "--new", NAMESPACE, WORK / "elsewhere"))
+    check("a second installation replaces no secret", result.returncode != 0 and objects(NAMESPACE) == before, result)
+
+
+def check_ipv6(stored):
+    """One pod of each kind, whose names all lead to ::1."""
+    pods = make_pods(stored, WORK / "ipv6")
+    for pod in pods.values():
+        pod.start("::1")
+    publish(stored, pods)
+    for pod in pods.values():
+        pod.until_ready()
+    result = attempt("ottla", "--command-config", SECURE / "client.properties", "-b", f"broker-0.broker.{NAMESPACE}.svc:9092",
+                     "topics", "create", "orders")
+    check("pods with only IPv6 pass their probes, and serve", result.returncode == 0, result)
+    for pod in pods.values():
+        pod.process.kill()
 
 
 def check_pods(stored, endpoint):
-    pods = make_pods(stored)
+    pods = make_pods(stored, WORK)
     for pod in pods.values():
         pod.start()
     # In Kubernetes a name resolves only some time after its pod has started.
@@ -141,6 +200,8 @@ def check_pods(stored, endpoint):
     configs = admin("configs", "describe", "broker", "1").stdout
     check("a large number and a false value arrive",
           re.search(r"log.retention.bytes +5000000000", configs) and re.search(r"auto.create.topics.enable +false", configs), configs)
+    check("the largest number arrives in quotes", re.search(rf"log.message.timestamp.after.max.ms +{2**63 - 1}", configs), configs)
+    check("each broker has its rack", re.search(r"north.*\n.*east.*\n.*west", outside("cluster", "describe")))
     check("external clients get the external host names", "broker-2.kafka.example:9094" in outside("cluster", "describe"))
     (WORK / "no-login").write_text(f"security.protocol=SSL\nssl.ca.location={SECURE}/ca.pem\n")
     for address in (f"broker-0.broker.{NAMESPACE}.svc:9092", "broker-0.kafka.example:9094"):
@@ -224,7 +285,9 @@ def main():
     run("ip", "link", "set", "lo", "up")
     try:
         endpoint = check_templates()
-        check_pods(install(), endpoint)
+        stored, single = install()
+        check_ipv6(single)
+        check_pods(stored, endpoint)
     except Failed as failure:
         for log in sorted(WORK.glob("*.log")):
             print(f"--- the end of {log.name}", *log.read_text().splitlines()[-4:], sep="\n")

@@ -86,29 +86,30 @@ def request(host, port, path, context=None, **options):
 
 
 class Pod:
-    def __init__(self, stored, owner, name):
+    def __init__(self, stored, owner, name, base):
         self.name, self.address, self.process, self.files = name, None, None, {}
         template = owner["spec"]["template"]
         self.labels = {**template["metadata"]["labels"], "statefulset.kubernetes.io/pod-name": name}
         [self.container] = template["spec"]["containers"]
         fields = {"metadata.name": name, "metadata.namespace": owner["metadata"]["namespace"]}
         self.variables = {each["name"]: fields[each["valueFrom"]["fieldRef"]["fieldPath"]] for each in self.container["env"]}
-        self.mounts = {mount["mountPath"]: WORK / name / mount["name"] for mount in self.container["volumeMounts"]}
+        self.mounts = {mount["mountPath"]: base / name / mount["name"] for mount in self.container["volumeMounts"]}
         for folder in self.mounts.values():
             folder.mkdir(parents=True)
         for volume in template["spec"]["volumes"]:
             for source in volume["projected"]["sources"]:
                 files = (decoded(stored["Secret", source["secret"]["name"]]) if "secret" in source
                          else stored["ConfigMap", source["configMap"]["name"]]["data"])
-                self.files.update({WORK / name / volume["name"] / file: text for file, text in files.items()})
+                self.files.update({base / name / volume["name"] / file: text for file, text in files.items()})
 
     def local(self, text):
         for path, folder in self.mounts.items():
             text = text.replace(path, str(folder))
-        return text.replace("0.0.0.0", self.address).replace("127.0.0.1", self.address)
+        return text if ":" in self.address else text.replace("0.0.0.0", self.address).replace("127.0.0.1", self.address)
 
-    def start(self):
-        self.address = next(ADDRESSES)
+    def start(self, address=None):
+        """With an address of IPv6, it listens exactly where the chart says."""
+        self.address = address or next(ADDRESSES)
         for path, text in self.files.items():
             path.write_text(self.local(text))
         expanded = (re.sub(r"\$\((\w+)\)", lambda name: self.variables[name[1]], each) for each in self.container["args"])
@@ -137,15 +138,15 @@ class Pod:
             until(lambda: self.passes(kind), f"{self.name} passes its {kind} probe", pause_s=0.3)
 
 
-def make_pods(stored):
-    """The pods by name. None of their names resolves before `publish`."""
+def make_pods(stored, base):
+    """The pods by name, with their folders in `base`. None of their names resolves before `publish`."""
     for name, text in [("hosts", "127.0.0.1 localhost\n"), ("nsswitch.conf", "hosts: files\n")]:
         (WORK / name).write_text(text)
         run("mount", "--bind", WORK / name, f"/etc/{name}")
     pods = {}
     for (kind, name), owner in stored.items():
         for ordinal in range(owner["spec"]["replicas"] if kind in ("StatefulSet", "Deployment") else 0):
-            pods[f"{name}-{ordinal}"] = Pod(stored, owner, f"{name}-{ordinal}")
+            pods[f"{name}-{ordinal}"] = Pod(stored, owner, f"{name}-{ordinal}", base)
     return pods
 
 

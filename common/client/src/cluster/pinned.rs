@@ -14,6 +14,7 @@ use ottla_protocol::messages::metadata::{MetadataRequest, MetadataResponse};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::refused_logins::RefusedLogins;
 use super::{BrokerNode, Cluster, ClusterMetadata, ClusterOptions};
 
 #[derive(Default)]
@@ -24,6 +25,7 @@ pub(super) struct Pinned {
     /// Locked while a response is merged. The requests run concurrently, since a slow listing of
     /// all topics must not delay the search for a leader.
     refreshed_at: Mutex<Option<Instant>>,
+    pub refused_logins: RefusedLogins,
 }
 
 impl Cluster {

@@ -19,6 +19,11 @@ that the plain manifests work in any.
 {{- end }}
 {{- end }}
 
+{{/* The address on which servers listen. On Linux, that of IPv6 takes IPv4 too. Takes the root. */}}
+{{- define "ottla.any" -}}
+{{ if .Values.ipv6 }}[::]{{ else }}0.0.0.0{{ end }}
+{{- end }}
+
 {{/* The brokers that a client asks first. */}}
 {{- define "ottla.bootstrap" -}}
 {{ include "ottla.addresses" (list "broker" (min 3 .Values.brokers.replicas) 9092) }}
@@ -34,8 +39,13 @@ that the plain manifests work in any.
 {{- if or (contains (printf "\n%s=" $key) (printf "\n%s" (last $))) (regexMatch "^(http\\.(ssl|tls)\\.|broker\\.id$|log\\.dir$)" $key) }}
 {{- fail (printf "remove %s from config: the chart's addresses, secrets and probes depend on it" $key) }}
 {{- end }}
-{{- /* Helm reads whole numbers as floats, and would print a million as 1e+06. */}}
-{{- if and (kindIs "float64" $value) (eq (floor $value) $value) }}{{ $value = int64 $value }}{{ end }}
+{{- /* Helm reads whole numbers as floats. It would print a million as 1e+06, and has rounded those from 2^53 on. */}}
+{{- if and (kindIs "float64" $value) (eq (floor $value) $value) }}
+{{- if or (ge $value 9007199254740992.0) (le $value -9007199254740992.0) }}
+{{- fail (printf "put the value of %s in quotes, or use --set-string: Helm rounds a number of this size" $key) }}
+{{- end }}
+{{- $value = int64 $value }}
+{{- end }}
 {{ $key }}={{ toString $value | replace "\\" "\\\\" | replace "\n" "\\n" }}
 {{- end }}
 {{- end }}
@@ -57,7 +67,10 @@ imagePullSecrets: {{- toYaml . | nindent 2 }}
 
 {{/* What all containers share. Takes a list: the root, and the component's values. */}}
 {{- define "ottla.container" -}}
-image: {{ (first .).Values.image | quote }}
+image: {{ required "set image to the one that you have built: see docs/operate/kubernetes.md#install" (first .).Values.image | quote }}
+{{- with (first .).Values.imagePullPolicy }}
+imagePullPolicy: {{ . }}
+{{- end }}
 env:
   - name: POD
     valueFrom:
@@ -79,6 +92,8 @@ topologySpreadConstraints:
   - maxSkew: 1
     topologyKey: {{ . }}
     whenUnsatisfiable: DoNotSchedule
+    # Otherwise a tainted node, such as the control plane, counts as an empty one, and no other may take a second pod.
+    nodeTaintsPolicy: Honor
     labelSelector:
       matchLabels: {{- include "ottla.labels" (first $) | nindent 8 }}
 {{- else }} []

@@ -6,7 +6,8 @@
 {{- end }}
 
 {{- define "ottla.coordinator.own" -}}
-{{- $root := first . -}}
+{{- $root := first . }}
+{{- $any := include "ottla.any" $root -}}
 id={{ add1 (last .) }}
 data.dir=/var/lib/ottla/coordinator-{{ add1 (last .) }}
 members=
@@ -15,9 +16,9 @@ members=
 {{- if $ordinal }},{{ end }}{{ add1 $ordinal }}={{ $host }}:2888;{{ $host }}:2181
 {{- end }}
 listen=
-tls.listen=0.0.0.0:2181
-peer.listen=0.0.0.0:2888
-http.listen=0.0.0.0:9181
+tls.listen={{ $any }}:2181
+peer.listen={{ $any }}:2888
+http.listen={{ $any }}:9181
 tls.key.store=/etc/ottla/server.pem
 tls.trust.store=/etc/ottla/ca.pem
 tls.client.auth=none
@@ -43,15 +44,20 @@ config.providers.file.param.allowed.paths=/etc/ottla/coordinator.secrets
 
 {{- define "ottla.broker.own" -}}
 {{- $root := first . }}
+{{- $any := include "ottla.any" $root }}
 {{- $external := $root.Values.external -}}
 node.id={{ add1 (last .) }}
+{{- with $root.Values.brokers.racks }}
+{{- if lt (len .) (int $root.Values.brokers.replicas) }}{{ fail "brokers.racks needs an entry for each of brokers.replicas" }}{{ end }}
+broker.rack={{ index . (last $) }}
+{{- end }}
 log.dirs=/var/lib/ottla/broker-{{ add1 (last .) }}
-listeners=SASL_SSL://0.0.0.0:9092{{ if $external.domain }},EXTERNAL://0.0.0.0:9094{{ end }}
+listeners=SASL_SSL://{{ $any }}:9092{{ if $external.domain }},EXTERNAL://{{ $any }}:9094{{ end }}
 advertised.listeners=SASL_SSL://{{ include "ottla.host" (list "broker" (last .)) }}:9092
 {{- if $external.domain }},EXTERNAL://{{ include "ottla.external" . }}{{ end }}
 listener.security.protocol.map=SASL_SSL:SASL_SSL{{ if $external.domain }},EXTERNAL:SASL_SSL{{ end }}
 inter.broker.listener.name=SASL_SSL
-http.listen=0.0.0.0:9180
+http.listen={{ $any }}:9180
 ssl.keystore.type=PEM
 ssl.keystore.location=/etc/ottla/server.pem
 ssl.truststore.type=PEM

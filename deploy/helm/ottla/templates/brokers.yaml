@@ -1,4 +1,8 @@
-{{- $values := .Values.brokers -}}
+{{- $values := deepCopy .Values.brokers }}
+{{- /* As a default in values.yaml, this limit would be below the larger requests of users. */}}
+{{- if eq (toString (dig "requests" "memory" "" ($values.resources | default dict))) "1Gi" }}
+{{- $_ := set $values.resources "limits" (merge ($values.resources.limits | default dict) (dict "memory" "2Gi")) }}
+{{- end -}}
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -46,6 +50,9 @@ spec:
       annotations:
         # Restarts the pods when their configuration changes.
         checksum/config: {{ include "ottla.broker.properties" (list . 0) | sha256sum }}
+        {{- with $values.racks }}
+        checksum/racks: {{ join "," . | sha256sum }}
+        {{- end }}
     spec:
       terminationGracePeriodSeconds: 180
       {{- with (.Values.bucket).serviceAccount }}

@@ -38,7 +38,7 @@ spec:
           args:
             - console
             - --command-config=/etc/ottla/client.properties
-            - --listen=0.0.0.0:9080
+            - --listen={{ include "ottla.any" . }}:9080
             - --tls-key-store=/etc/ottla/server.pem
             - --host=console.$(NAMESPACE).svc
             {{- with $values.host }}

@@ -1,7 +1,7 @@
 {{- $values := .Values.coordinators }}
 {{- with lookup "apps/v1" "StatefulSet" .Release.Namespace "coordinator" }}
 {{- if and .spec.replicas (ne (int .spec.replicas) (int $values.replicas)) }}
-{{- fail (printf "keep coordinators.replicas at %v: new pods would not join the ensemble, and fewer may be no majority" .spec.replicas) }}
+{{- fail (printf "keep coordinators.replicas at %v: new pods would not join the ensemble, and fewer may be no majority. If the volumes were made for another number, delete the StatefulSet \"coordinator\", which keeps them, and upgrade with that number" .spec.replicas) }}
 {{- end }}
 {{- end -}}
 apiVersion: v1

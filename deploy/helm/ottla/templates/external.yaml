@@ -2,6 +2,10 @@
 {{- if and $values.sourceRanges (ne $values.type "LoadBalancer") }}
 {{- fail "external.sourceRanges needs external.type=LoadBalancer: a node port accepts every network" }}
 {{- end }}
+{{- $lacksNodePorts := eq (toString $values.loadBalancerNodePorts) "false" }}
+{{- if and $lacksNodePorts (ne $values.type "LoadBalancer") }}
+{{- fail "external.loadBalancerNodePorts=false needs external.type=LoadBalancer" }}
+{{- end }}
 {{- if $values.domain }}
 {{- range until (int .Values.brokers.replicas) }}
 ---
@@ -13,6 +17,10 @@ metadata:
   annotations: {{- merge $name $values.annotations | toYaml | nindent 4 }}
 spec:
   type: {{ $values.type }}
+  externalTrafficPolicy: {{ $values.trafficPolicy | default "Cluster" }}
+  {{- if $lacksNodePorts }}
+  allocateLoadBalancerNodePorts: false
+  {{- end }}
   # Clients must reach each leader, also one that Kubernetes does not count as ready yet.
   publishNotReadyAddresses: true
   {{- with $values.sourceRanges }}

@@ -100,3 +100,12 @@ async fn the_cluster_is_healthy_again_only_when_a_restarted_broker_is_in_sync() 
     assert!(in_sync(&brokers.broker(1).parts().image.load()));
     brokers.stop().await;
 }
+
+#[test]
+fn coordinators_that_could_not_be_asked_are_unknown_in_the_report_of_health() {
+    let mut health = std::process::Command::new(ottla_tests::process::ottla_binary().unwrap());
+    health.args(["cluster", "health", "--json", "-b", &ottla_testing::free_address()]);
+    let report: serde_json::Value =
+        serde_json::from_slice(&health.output().unwrap().stdout).unwrap();
+    assert_eq!(report["warnings"][0]["kind"], "coordinators_unknown", "{report}");
+}

@@ -74,9 +74,11 @@ config_keys! {
     Int "socket.listen.backlog.size" = "50", AtLeast(1), ReadOnly, Works:
         "Length of the queue of connections to be accepted; values below 8192 count as 8192.";
     Int "socket.receive.buffer.bytes" = "102400", Any, ReadOnly, Works:
-        "Receive buffer of sockets; if -1 or not set, the operating system chooses the size.";
+        "Receive buffer of sockets. The default is Kafka's and is not applied: unless you set a \
+         size, the operating system chooses one, as with -1.";
     Int "socket.request.max.bytes" = "104857600", AtLeast(1), ReadOnly, Works:
         "Maximum size of a request.";
     Int "socket.send.buffer.bytes" = "102400", Any, ReadOnly, Works:
-        "Send buffer of sockets; if -1 or not set, the operating system chooses the size.";
+        "Send buffer of sockets. The default is Kafka's and is not applied: unless you set a \
+         size, the operating system chooses one, as with -1.";
 }

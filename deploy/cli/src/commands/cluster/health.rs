@@ -46,18 +46,17 @@ pub(crate) async fn run(context: &Context, arguments: &HealthArguments) -> anyho
         let check = check(context, &mut admin, arguments.brokers.unwrap_or(0));
         let mut report = announced(|| "all brokers to answer".to_owned(), check).await?;
         let is_last = !arguments.wait || began.elapsed() >= limit;
-        let mut warnings = Vec::new();
-        if let Some(admin) = &admin
-            && (report.problems.is_empty() || is_last && report.brokers > 0)
-        {
-            let asking = coordinator_problems(admin);
-            warnings = announced(|| "the coordinators to answer".to_owned(), asking).await;
-        }
+        let mut warnings = match &admin {
+            Some(admin) if report.problems.is_empty() || is_last && report.brokers > 0 => {
+                let asking = coordinator_problems(admin);
+                announced(|| "the coordinators to answer".to_owned(), asking).await
+            }
+            _ if is_last => vec![HealthProblem::CoordinatorsUnknown],
+            _ => Vec::new(),
+        };
         if arguments.ensemble {
             report.problems.append(&mut warnings);
         }
-        // Without the flag, the verdict claims nothing about the coordinators.
-        warnings.retain(|warning| *warning != HealthProblem::CoordinatorsUnknown);
         let Some(first) = report.problems.first() else {
             return print(context.output, &report, &warnings);
         };
@@ -115,7 +114,8 @@ fn print(output: Output, report: &HealthReport, warnings: &[HealthProblem]) -> a
             "warnings": warnings.iter().map(object).collect::<Vec<_>>(),
         }));
     }
-    for warning in warnings {
+    // Unlike an empty list in JSON, the text claims nothing about the coordinators.
+    for warning in warnings.iter().filter(|each| **each != HealthProblem::CoordinatorsUnknown) {
         eprintln!("Warning: {}; stop no other coordinator", printable(&warning.to_string()));
     }
     if problems.is_empty() {

@@ -2,15 +2,17 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::bail;
+use anyhow::{Context as _, bail};
 use clap::Args;
 use ottla_common::clock::wall_time_ms;
 use ottla_common::quantities::size_text;
 use ottla_common::tasks;
 use ottla_common::types::MemberId;
+use ottla_coordinator::config::identity::MemberIdentity;
 use ottla_coordinator::config::members::MEMBER_IDS;
 use ottla_coordinator::consensus::new_ensemble::{NewEnsemble, RecoverySource};
 use ottla_coordinator::consensus::raft::{Member, MemberRole, Membership};
+use ottla_coordinator::server::membership_of;
 
 use super::backup_file::BackupFile;
 use super::ensemble::AuthArguments;
@@ -45,18 +47,22 @@ pub(crate) struct BackupArguments {
 pub(crate) struct RestoreArguments {
     /// The backup.
     file: PathBuf,
-    /// The data folder of the new ensemble's first member, without any member's data.
-    #[arg(long, value_name = "FOLDER")]
-    dir: PathBuf,
-    /// The member's number.
-    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(MEMBER_IDS))]
-    id: u64,
+    /// The configuration file of the new ensemble's first member. It names the member's ID, data
+    /// folder and addresses; flags override it.
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// That member's data folder, without any member's data.
+    #[arg(long, value_name = "FOLDER", required_unless_present = "config")]
+    dir: Option<PathBuf>,
+    /// The member's ID [default: 1]
+    #[arg(long, value_parser = clap::value_parser!(u64).range(MEMBER_IDS))]
+    id: Option<u64>,
     /// Where the other members will reach it: HOST:PORT.
-    #[arg(long, value_name = "ADDRESS", default_value = "")]
-    peer: String,
+    #[arg(long, value_name = "ADDRESS")]
+    peer: Option<String>,
     /// Where clients will reach it: HOST:PORT.
-    #[arg(long, value_name = "ADDRESS", default_value = "")]
-    client: String,
+    #[arg(long, value_name = "ADDRESS")]
+    client: Option<String>,
 }
 
 /// Creates a new ensemble from the data of one member.
@@ -118,10 +124,13 @@ fn print_created(
     old: &Membership,
 ) -> anyhow::Result<()> {
     let output = context.output;
+    // A relative `data.dir` names another folder for a server that starts elsewhere.
+    let dir = std::path::absolute(dir)?;
     if output.json {
         return output.value(&serde_json::json!({
             "cluster_id": new.cluster_id.to_string(),
             "member": id,
+            "dir": dir.display().to_string(),
             "zxid": new.zxid,
             "replaced": new.replaced,
         }));
@@ -134,13 +143,14 @@ fn print_created(
         output.line(format_args!("The previous data is in {}.", replaced.display()))?;
     }
     output.line(format_args!(
-        "Next, start member {id} on {} with its previous options.",
+        "Next, start member {id} with its previous options. Its data folder is {}, which must \
+         belong to the server's user.",
         dir.display()
     ))?;
     output.line(
-        "Then replace the other members, one at a time: move the old data folder away (with it, \
-         the old members could form the old ensemble again), start the member with an empty folder \
-         and add it:",
+        "Once it leads, replace the other members, one at a time: move the old data folder away \
+         (with it, the old members could form the old ensemble again), start the member with an \
+         empty folder and add it:",
     )?;
     for (other, member) in old.members.iter().filter(|(other, _)| **other != id) {
         let client = match member.client_address.as_str() {
@@ -148,7 +158,9 @@ fn print_created(
             address => format!(" --client {address}"),
         };
         let peer = &member.peer_address;
-        output.line(format_args!("  ottla coordinator add {other} --peer {peer}{client}"))?;
+        let is_learner = member.role == MemberRole::Learner && !member.rejoining;
+        let role = if is_learner { " --learner" } else { "" };
+        output.line(format_args!("  ottla coordinator add {other} --peer {peer}{client}{role}"))?;
     }
     if old.members.len() < 2 {
         output.line("  ottla coordinator add ID --peer HOST:PORT --client HOST:PORT")?;
@@ -183,13 +195,23 @@ pub(crate) async fn backup(context: &Context, arguments: BackupArguments) -> any
 
 /// Creates a new ensemble from a backup.
 pub(crate) async fn restore(context: &Context, arguments: RestoreArguments) -> anyhow::Result<()> {
-    let RestoreArguments { file, dir, id, peer, client } = arguments;
-    let member = Member { peer_address: peer, client_address: client, ..Member::default() };
-    let (id, folder) = (MemberId(id), dir.clone());
+    let RestoreArguments { file, config, dir, id, peer, client } = arguments;
+    let MemberIdentity { id, data_dir, members } =
+        MemberIdentity::read(config.as_deref(), id, dir.as_deref())
+            .context("cannot use the member's configuration")?;
+    let members = membership_of(&members);
+    let configured = members.members.get(&id).cloned().unwrap_or_default();
+    let member = Member {
+        peer_address: peer.unwrap_or(configured.peer_address),
+        client_address: client.unwrap_or(configured.client_address),
+        election_address: configured.election_address,
+        ..Member::default()
+    };
+    let folder = data_dir.clone();
     let restoring = move || {
         let origin = RecoverySource::backup(&file, &folder, wall_time_ms())?;
         origin.found(id, member, wall_time_ms())
     };
     let new = tasks::spawn_blocking(restoring).await??;
-    print_created(context, &new, id, &dir, &Membership::default())
+    print_created(context, &new, id, &data_dir, &members)
 }
