@@ -55,7 +55,7 @@ def set_up() -> None:
     run(init + additions + start + check)
     # The page's `export` has ended with its shell.
     os.environ["OTTLA_COMMAND_CONFIG"] = str(Path("cluster/client.properties").resolve())
-    [password] = re.findall(r"^\w{16,}$", run(users), re.M)
+    [password] = re.findall(r"^Password of shop: (.*)", run(users), re.M)
     Path("shop.properties").write_text(shop.replace("PASSWORD", password))
     expect(run(use).endswith("test\n"), "the shop reads its record")
     run(metrics)
