@@ -28,7 +28,6 @@ data:
     tls.key.store=/etc/ottla/server.pem
     tls.trust.store=/etc/ottla/ca.pem
     tls.client.auth=none
-    kafka.tls.client.auth=broker
     peer.tls=true
     auth.required=digest
     config.providers=env,file
@@ -49,7 +48,6 @@ data:
     tls.key.store=/etc/ottla/server.pem
     tls.trust.store=/etc/ottla/ca.pem
     tls.client.auth=none
-    kafka.tls.client.auth=broker
     peer.tls=true
     auth.required=digest
     config.providers=env,file
@@ -70,7 +68,6 @@ data:
     tls.key.store=/etc/ottla/server.pem
     tls.trust.store=/etc/ottla/ca.pem
     tls.client.auth=none
-    kafka.tls.client.auth=broker
     peer.tls=true
     auth.required=digest
     config.providers=env,file
@@ -116,7 +113,7 @@ spec:
         app.kubernetes.io/component: coordinator
       annotations:
         # Restarts the pods when their configuration changes.
-        checksum/config: ae459fd75fb71934a9c815adbaa68294043d57f25bbd2f3dce8a269c155bf4f7
+        checksum/config: 1c446bf652973c4df85112141335ae220ed0895342b9797c298baf9a2c3892bb
     spec:
       terminationGracePeriodSeconds: 60
       automountServiceAccountToken: false

@@ -282,7 +282,7 @@ def init_containers(engine):
     assert "not ready after 1 s" in other.exec("cub", "kafka-ready", "-b", "kafka:9092", "1", "1").stderr
     topics = "/usr/bin/kafka-topics --bootstrap-server kafka:9092 --create --if-not-exists -topic"
     scripts = [f"{topics} early", "cub zk-ready zookeeper:2181 120", "cub kafka-ready -z zookeeper:2181 1 120",
-               "cub kafka-ready -b kafka:9092 1 120 && /bin/kafka-topics --bootstrap-server kafka:9092 -list"]
+               "cub kafka-ready -b kafka:9092 -s PLAINTEXT 1 120 && /bin/kafka-topics --bootstrap-server kafka:9092 -list"]
     waiting = [engine.create(f"init{n}", command=["bash", "-c", script]).start() for n, script in enumerate(scripts)]
     waiting[0].until_logged("Waiting for a broker")
     start(containers)
@@ -317,6 +317,43 @@ def brokers_without_ids(engine):
     output(member.exec("ottla", "topics", "create", "both", "--replication-factor", "2", "-b", "one:9092"))
     assert brokers[0].stop() == 0
     assert id_of(brokers[0].start()) == ids[0]
+
+
+@check
+def clusters_that_share_zookeeper_by_path(engine):
+    engine.create("zookeeper", {"ZOO_MY_ID": "1"}).start()
+    source, second, target = (engine.create(name, {"KAFKA_ZOOKEEPER_CONNECT": f"zookeeper:2181/{path}"})
+                              for name, path in [("source", "old"), ("second", "old/"), ("target", "new")])
+    start({"source": source, "second": second})
+    refused(target, "give each cluster its own")
+
+
+@check
+def volumes_at_other_folders(engine):
+    """Of ZooKeeper's two folders only the first, and Bitnami's folder with variables that do not show the image."""
+    volumes = {"/data": engine.folder / "of-member", "/bitnami": engine.folder / "of-broker"}
+    for volume in volumes.values():
+        volume.mkdir()
+        subprocess.run(["mount", "-t", "tmpfs", "tmpfs", volume], check=True)
+    for is_first in (True, False):
+        member = engine.create("zookeeper", {"ZOO_MY_ID": "1"})
+        broker = engine.create("kafka", {"KAFKA_BROKER_ID": "1", "KAFKA_ZOOKEEPER_CONNECT": "zookeeper:2181"})
+        places = [container.path(inside) for container, inside in zip((member, broker), volumes)]
+        for place, volume in zip(places, volumes.values()):
+            subprocess.run(["mount", "--bind", volume, place], check=True)
+        start({"zookeeper": member, "kafka": broker})
+        if is_first:
+            output(broker.exec("ottla", "produce", "kept", text="hello\n"))
+        assert output(broker.exec("ottla", "consume", "kept", "--from-beginning", "-n", "1")) == "hello\n"
+        assert broker.stop() == 0 and member.stop() == 0
+        subprocess.run(["umount", *places], check=True)
+        engine.remove_all()
+
+
+@check
+def a_user_in_the_start_script(engine):
+    script = "echo kafka-storage format --add-scram x >>/etc/confluent/docker/configure; /etc/confluent/docker/run"
+    refused(engine.create("kafka", command=["sh", "-c", script]), "KAFKA_SASL_SCRAM_INITIAL_USERS")
 
 
 @check

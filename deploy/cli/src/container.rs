@@ -5,6 +5,7 @@ mod broker_id;
 pub(crate) mod cub;
 mod init_scripts;
 mod kafka;
+mod volumes;
 mod zookeeper;
 
 use std::ffi::OsString;
@@ -44,7 +45,8 @@ pub(crate) fn run(line: &[OsString]) -> anyhow::Result<()> {
     init_scripts::run()?;
     let mut servers = kafka::servers(&environment, kafka::DEFAULT_ID)?;
     if let Some(reserved_max) = servers.generates_id_above {
-        let Some(id) = broker_id::find(&servers.broker, reserved_max)? else { return Ok(()) };
+        let found = broker_id::find(&servers.broker, reserved_max, &servers.zookeeper_path)?;
+        let Some(id) = found else { return Ok(()) };
         servers = kafka::servers(&environment, &id)?;
     }
     ottla_cli_servers::container::run(servers.broker, servers.coordinator)

@@ -55,7 +55,7 @@ bucket:
 
 # A second listener for clients outside of Kubernetes, with a service for each broker.
 external:
-  # Broker pod N advertises broker-N.DOMAIN. Empty for no access from outside.
+  # Broker pod N advertises broker-N.DOMAIN. Empty for no access from outside, whatever the other values say.
   domain: ""
   # LoadBalancer, with port 9094, or NodePort, with the port firstNodePort + N.
   type: LoadBalancer
@@ -75,6 +75,8 @@ console:
   # The name under which browsers reach it, besides localhost and console.NAMESPACE.svc.
   host: ""
   serviceType: ClusterIP
+  # With LoadBalancer: the networks that it accepts; empty for all. external.sourceRanges is only for the brokers.
+  sourceRanges: []
   resources:
     requests: {cpu: 50m, memory: 128Mi}
 

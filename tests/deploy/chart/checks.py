@@ -39,8 +39,7 @@ def render(values):
 
 
 def make_secrets(*options, namespace=NAMESPACE, folder=SECURE):
-    verb = ["create", "--save-config"] if "--new" in options else ["apply", "--warnings-as-errors"]
-    run("kubectl", *verb, "-f", "-", stdin=run(DEPLOY / "kubernetes/make-secrets", *options, namespace, folder))
+    run("kubectl", "apply", "-f", "-", stdin=run(DEPLOY / "kubernetes/make-secrets", *options, namespace, folder))
 
 
 def check_templates():
@@ -48,6 +47,8 @@ def check_templates():
     chart = yaml.safe_load((CHART / "Chart.yaml").read_text())
     version = tomllib.loads((DEPLOY.parent / "Cargo.toml").read_text())["workspace"]["package"]["version"]
     check("the chart has the version in Cargo.toml", chart["version"] == chart["appVersion"] == version)
+    for name in (".gitignore", ".dockerignore"):
+        check(f"{name} has the guide's folder of secrets", "ottla-secure" in (DEPLOY.parent / name).read_text())
     default = render({})
     plain = [each for path in DEPLOY.glob("kubernetes/*.yaml") for each in yaml.safe_load_all(path.read_text()) if each]
     check("the plain manifests are current; if not, run deploy/helm/make-manifests",
@@ -91,6 +92,10 @@ def check_templates():
     bucket = {"url": "s3://b", "endpoint": "https://minio.example", "credentials": "environment", "secret": "keys"}
     config = render({"bucket": bucket})["ConfigMap", "ottla-broker"]["data"]["broker-0.properties"]
     check("a broker gets the bucket's server", "\nbucket.s3.endpoint=https://minio.example\n" in config, config)
+    config = render({"bucket": {**bucket, "region": None}})["ConfigMap", "ottla-broker"]["data"]["broker-0.properties"]
+    check("a bucket has a region also with the stored values of 0.1", "\nbucket.s3.region=us-east-1\n" in config, config)
+    console = render({"console": {"serviceType": "LoadBalancer", "sourceRanges": ["192.0.2.0/24"]}})["Service", "console"]["spec"]
+    check("the console's load balancer can be limited", console["loadBalancerSourceRanges"] == ["192.0.2.0/24"])
     check("the values of a release without buckets still work", render({"bucket": None}) == default)
     monitored = render({"monitoring": {"prometheusOperator": True, "dashboards": True}})
     check("the rule has the alerts",
@@ -155,8 +160,14 @@ def check_authority_stays():
     check("a renewal makes no authority", result.returncode != 0 and not result.stdout and "--new" in result.stderr, result)
     result = attempt(script, "--new", NAMESPACE, SECURE)
     check("--new keeps an authority", result.returncode != 0 and not result.stdout, result)
-    result = attempt("kubectl", "create", "--save-config", "-f", "-", stdin=run(script, "--new", NAMESPACE, WORK / "elsewhere"))
-    check("a second installation replaces no secret", result.returncode != 0 and objects(NAMESPACE) == before, result)
+    for options in (["--new"], []):
+        result = attempt("kubectl", "apply", "-f", "-", stdin=run(script, *options, NAMESPACE, WORK / "elsewhere"))
+        check(f"another authority replaces no secret {options}", "immutable" in result.stderr and objects(NAMESPACE) == before, result)
+    (WORK / "elsewhere/kubernetes.options").write_text("brokers=3\n")
+    secrets = run(script, NAMESPACE, WORK / "elsewhere")
+    check("the secrets of a folder of 0.1 keep their type", {each["type"] for each in yaml.safe_load_all(secrets)} == {"Opaque"})
+    result = attempt("kubectl", "apply", "-f", "-", stdin=secrets)
+    check("they replace no secret either", "immutable" in result.stderr and objects(NAMESPACE) == before, result)
 
 
 def check_ipv6(stored):

@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 use ottla_common::cluster_tree::{BrokerDirectories, BrokerRegistration, TopicAssignment, access};
 use ottla_common::config::Settings;
 use ottla_common::coordination::client::{Client, ClientConfig, CoordinationClientError};
@@ -17,14 +17,19 @@ use ottla_metadata::config::broker::BrokerConfig;
 
 use crate::context::block_on;
 
-/// Each change of its version gives one ID. Kafka counts at the same znode.
+/// Each change of its version gives one ID. Kafka counts at the same znode. Its data is empty, or
+/// the path in `zookeeper.connect` of the brokers that have taken an ID.
 const COUNTER: &str = "/brokers/seqid";
 
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// New IDs are above `reserved_max`. Waits for the coordinators without a limit; `None` if a signal
 /// has ended that.
-pub(super) fn find(config: &BrokerConfig, reserved_max: i32) -> anyhow::Result<Option<String>> {
+pub(super) fn find(
+    config: &BrokerConfig,
+    reserved_max: i32,
+    path: &str,
+) -> anyhow::Result<Option<String>> {
     if let Some(id) = stored(&config.log_dirs)? {
         return Ok(Some(id));
     }
@@ -32,7 +37,7 @@ pub(super) fn find(config: &BrokerConfig, reserved_max: i32) -> anyhow::Result<O
     block_on(async {
         tokio::select! {
             signal = signalled() => signal?,
-            new = generate(config, reserved_max) => id = Some(new?.0.to_string()),
+            new = generate(config, reserved_max, path) => id = Some(new?.0.to_string()),
         }
         Ok(())
     })?;
@@ -74,7 +79,11 @@ fn has_logs(dir: &Path) -> std::io::Result<bool> {
     Ok(false)
 }
 
-async fn generate(config: &BrokerConfig, reserved_max: i32) -> anyhow::Result<BrokerId> {
+async fn generate(
+    config: &BrokerConfig,
+    reserved_max: i32,
+    path: &str,
+) -> anyhow::Result<BrokerId> {
     let get = |key: &str| Some(config.access.coordinator_login.get(key)?.expose().to_owned());
     let login = CoordinatorLogin::from_properties(&get).map_err(anyhow::Error::msg)?;
     let sets_acls = login.has_identity() && config.access.coordinator_set_acl;
@@ -84,13 +93,18 @@ async fn generate(config: &BrokerConfig, reserved_max: i32) -> anyhow::Result<Br
         ..ClientConfig::new(config.coordinator.addresses.clone(), "a broker without an ID")
     });
     loop {
-        match next_free(&client, reserved_max).await {
-            Ok(Some(id)) => {
+        match next_free(&client, reserved_max, path).await {
+            Ok(NextId::Free(id)) => {
                 client.close().await;
                 eprintln!("this broker has no KAFKA_BROKER_ID, and takes the new ID {}", id.0);
                 return Ok(id);
             }
-            Ok(None) => {}
+            Ok(NextId::Taken)
+            | Err(CoordinationClientError::Refused(CoordinationError::BadVersion { .. })) => {}
+            Ok(NextId::OtherPath(other)) => bail!(
+                "zookeeper.connect has the path {path:?}, but the brokers of these coordinators \
+                 have {other:?}. Coordinators hold one cluster: give each cluster its own"
+            ),
             Err(error @ CoordinationClientError::Refused(CoordinationError::NoAuth { .. })) => {
                 return Err(error).context("cannot generate an ID; set KAFKA_BROKER_ID");
             }
@@ -103,18 +117,30 @@ async fn generate(config: &BrokerConfig, reserved_max: i32) -> anyhow::Result<Br
     }
 }
 
-/// `None` if the next ID is taken. An unknown outcome only skips an ID.
+enum NextId {
+    Free(BrokerId),
+    Taken,
+    /// In ZooKeeper, this broker would belong to another cluster than those that have IDs.
+    OtherPath(String),
+}
+
+/// An unknown outcome only skips an ID.
 async fn next_free(
     client: &Client,
     reserved_max: i32,
-) -> Result<Option<BrokerId>, CoordinationClientError> {
+    path: &str,
+) -> Result<NextId, CoordinationClientError> {
     if client.exists(COUNTER).await?.is_none() {
         client.ensure("/brokers").await?;
         client.ensure(COUNTER).await?;
     }
-    let count = client.set(COUNTER, Vec::new(), None).await?.version;
+    let Some((stored, stat)) = client.get(COUNTER).await? else { return Ok(NextId::Taken) };
+    if !stored.is_empty() && stored != path.as_bytes() {
+        return Ok(NextId::OtherPath(String::from_utf8_lossy(&stored).into_owned()));
+    }
+    let count = client.set(COUNTER, path.as_bytes().to_vec(), Some(stat.version)).await?.version;
     let id = BrokerId(reserved_max.saturating_add(count));
-    Ok((!is_taken(client, id).await?).then_some(id))
+    Ok(if is_taken(client, id).await? { NextId::Taken } else { NextId::Free(id) })
 }
 
 /// Whether a broker has this ID, even one that is down. The counter knows neither the IDs that were

@@ -36,6 +36,9 @@ enum Cub {
         /// Client properties, for TLS and a login.
         #[arg(short, long)]
         config: Option<PathBuf>,
+        /// Overrides security.protocol of the properties.
+        #[arg(short, long = "security-protocol", conflicts_with = "zookeeper")]
+        security: Option<String>,
     },
     /// Wait until the coordinators grant a session.
     #[command(name = "zk-ready")]
@@ -57,8 +60,9 @@ pub(crate) fn run(line: &[OsString]) -> anyhow::Result<()> {
                 };
                 until_ready(&members, timeout_s, count).await
             }
-            Cub::Kafka { expected_brokers, timeout_s, brokers, config, .. } => {
-                let properties = Properties::new(config.as_deref(), [])?;
+            Cub::Kafka { expected_brokers, timeout_s, brokers, config, security, .. } => {
+                let protocol = security.map(|name| format!("security.protocol={name}"));
+                let properties = Properties::new(config.as_deref(), &protocol)?;
                 let list = brokers.or_else(|| properties.get("bootstrap.servers"));
                 let list = list.context("name the brokers with -b HOST:PORT")?;
                 let servers = checked_addresses(&list, 9092, "-b")?;

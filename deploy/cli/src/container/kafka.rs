@@ -13,7 +13,7 @@ use ottla_coordinator::server::Config as CoordinatorConfig;
 use ottla_metadata::config::broker::{BrokerConfig, Environment, Variables};
 use ottla_metadata::config::listeners::protocol_of;
 
-use super::{is_yes, own_settings};
+use super::{is_yes, own_settings, volumes};
 
 /// Where Apache's and Bitnami's images look for a file of the user's. Variables override it.
 const MOUNTED_FILES: [&str; 2] =
@@ -40,6 +40,8 @@ pub(super) struct Servers {
     /// `reserved.broker.max.id`, if the broker has no ID in its settings and may not be the only
     /// one of its cluster.
     pub generates_id_above: Option<i32>,
+    /// The path at the end of `zookeeper.connect`, or `/`.
+    pub zookeeper_path: String,
 }
 
 /// `default_id` applies if the settings have no ID.
@@ -53,6 +55,14 @@ pub(super) fn servers(environment: &Environment, default_id: &str) -> anyhow::Re
     let mut of_coordinator = own_settings(environment, "OTTLA_COORDINATOR_")?;
     let is_built_in = has_built_in_coordinator(settings)?;
     let generates_id_above = if is_built_in { None } else { take_id_generation(settings)? };
+    let connect = settings.text("zookeeper.connect", "");
+    let path = connect.split_once('/').unwrap_or_default().1;
+    let zookeeper_path = format!("/{}", path.trim().trim_end_matches('/'));
+    let has_id = ID_KEYS.iter().any(|key| settings.get(key).is_some());
+    ensure!(
+        has_id || !is_built_in || settings.list(VOTERS, "").len() <= 1,
+        "{VOTERS} names several controllers, so set KAFKA_NODE_ID to this one's ID"
+    );
     set_default(settings, &ID_KEYS, default_id);
     add_defaults(settings, environment, is_built_in);
     if is_built_in {
@@ -76,13 +86,13 @@ pub(super) fn servers(environment: &Environment, default_id: &str) -> anyhow::Re
             format!("{} has no effect: this container runs no coordinator", setting.place)
         });
         broker.warnings.extend(unused);
-        return Ok(Servers { broker, coordinator: None, generates_id_above });
+        return Ok(Servers { broker, coordinator: None, generates_id_above, zookeeper_path });
     }
     if of_coordinator.get("data.dir").is_none() {
         set_default(&mut of_coordinator, &["data.dir"], &coordinator_dir(&broker)?);
     }
     let coordinator = Some(CoordinatorConfig::from_settings(&of_coordinator)?);
-    Ok(Servers { broker, coordinator, generates_id_above })
+    Ok(Servers { broker, coordinator, generates_id_above, zookeeper_path })
 }
 
 /// If the settings have no ID, or Kafka's -1, removes the keys for generating one, which a broker
@@ -109,8 +119,11 @@ fn set_default(settings: &mut Settings, keys: &[&str], value: &str) {
 
 fn add_defaults(settings: &mut Settings, environment: &Environment, is_built_in: bool) {
     let is_bitnami = environment.keys().any(|name| name.starts_with("KAFKA_CFG_"));
-    let dir = if is_bitnami { "/bitnami/kafka/data" } else { "/var/lib/kafka/data" };
-    set_default(settings, &["log.dirs", "log.dir"], dir);
+    let mut dirs = ["/var/lib/kafka/data", "/bitnami/kafka/data"];
+    if is_bitnami {
+        dirs.reverse();
+    }
+    set_default(settings, &["log.dirs", "log.dir"], volumes::choose(dirs, "meta.properties"));
     if is_built_in && !is_bitnami {
         let older = ["advertised.host.name", "advertised.port", "host.name", "port"];
         let keys = [&["advertised.listeners", "listeners"][..], &older].concat();
@@ -267,7 +280,11 @@ mod tests {
         for (variables, advice) in [
             ("KAFKA_PROCESS_ROLES=controller", "ZOO_MY_ID"),
             ("KAFKA_PROCESS_ROLES=broker", "KAFKA_ZOOKEEPER_CONNECT"),
-            ("KAFKA_CONTROLLER_QUORUM_VOTERS=1@a:1,2@b:1", "OTTLA_COORDINATOR_PEER_KEY"),
+            ("KAFKA_CONTROLLER_QUORUM_VOTERS=1@a:1,2@b:1", "set KAFKA_NODE_ID"),
+            (
+                "KAFKA_CONTROLLER_QUORUM_VOTERS=1@a:1,2@b:1\nKAFKA_NODE_ID=1",
+                "OTTLA_COORDINATOR_PEER_KEY",
+            ),
             ("KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS=a:1,b:1", "ID@HOST:PORT"),
             ("KAFKA_NUM_PARTITIONS=many", "$KAFKA_NUM_PARTITIONS"),
         ] {

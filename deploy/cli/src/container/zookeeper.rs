@@ -12,7 +12,7 @@ use ottla_coordinator::serve::{self, Serve};
 use ottla_coordinator::zoo_cfg;
 use ottla_metadata::config::broker::Environment;
 
-use super::{exchange, is_yes, own_settings};
+use super::{exchange, is_yes, own_settings, volumes};
 use crate::context::block_on;
 use crate::output::Output;
 
@@ -127,7 +127,10 @@ impl Member {
                 None | Some("CONF_DIR") => {}
                 Some("MY_ID" | "SERVER_ID") => id = value,
                 Some(rest) if file.is_none() && add(&mut given, name, rest, value)? => {}
-                Some(_) => unused.push(format!("${name}")),
+                Some(rest) => {
+                    refuse_security(name, rest, value)?;
+                    unused.push(format!("${name}"));
+                }
             }
         }
         if id.parse::<u64>().is_err() {
@@ -178,7 +181,7 @@ fn client_address(all: &ZooSettings, id: &str) -> Option<String> {
 }
 
 /// Adds the settings of the variable `name`, which is `rest` without its prefix. Returns whether it
-/// is known. Fails for an unknown one that asks for security, which the member would lack.
+/// is known.
 fn add(given: &mut ZooSettings, name: &str, rest: &str, value: &str) -> anyhow::Result<bool> {
     if let Some((_, key)) = KEYS.iter().find(|(known, _)| *known == rest) {
         given.insert((*key).to_owned(), value.to_owned());
@@ -197,16 +200,21 @@ fn add(given: &mut ZooSettings, name: &str, rest: &str, value: &str) -> anyhow::
             given.insert(format!("server.{id}"), line.to_owned());
         }
     } else {
-        let is_off = ["no", "false", "0"].contains(&value.to_ascii_lowercase().as_str());
-        if !is_off && SECURITY_WORDS.iter().any(|word| rest.contains(word)) {
-            bail!(
-                "${name} is not read, and the coordinator would lack the security that it asks \
-                 for; put the keys of a zoo.cfg into ZOO_CFG_EXTRA in its place"
-            );
-        }
         return Ok(false);
     }
     Ok(true)
+}
+
+/// Fails for a variable without effect that asks for security, which the member would lack.
+fn refuse_security(name: &str, rest: &str, value: &str) -> anyhow::Result<()> {
+    let is_off = ["no", "false", "0"].contains(&value.to_ascii_lowercase().as_str());
+    if !is_off && SECURITY_WORDS.iter().any(|word| rest.contains(word)) {
+        bail!(
+            "${name} is not read, and the coordinator would lack the security that it asks for; \
+             remove it, and put the keys for that into a mounted zoo.cfg or into ZOO_CFG_EXTRA"
+        );
+    }
+    Ok(())
 }
 
 /// What the images do where nothing is `given`: they serve anyone, on all addresses.
@@ -219,6 +227,9 @@ fn defaults(given: &ZooSettings, id: &str, environment: &Environment) -> ZooSett
     } else {
         ("/data", "/datalog")
     };
+    // All data of a member is in one of the two.
+    let data_dir = given.get("dataDir").map_or(data_dir, String::as_str);
+    let log_dir = volumes::choose([log_dir, data_dir], "ottla");
     let own_line = given.get(&format!("server.{id}"));
     let own_client = own_line.and_then(|line| line.split_once(';')).map(|(_, client)| client);
     let is_dynamic = given.contains_key("dynamicConfigFile");
@@ -309,5 +320,10 @@ mod tests {
         let member = read("ZOO_LOG4J_PROP=INFO\nZOO_ENABLE_AUTH=no").unwrap();
         assert_eq!(member.unused, ["$ZOO_ENABLE_AUTH", "$ZOO_LOG4J_PROP"]);
         assert!(read("ZOO_ENABLE_AUTH=yes").is_err());
+        let conf = tempfile::tempdir().unwrap();
+        std::fs::write(conf.path().join("zoo.cfg"), "").unwrap();
+        let beside_a_file = format!("ZOO_CONF_DIR={}\nZOO_ENABLE_AUTH=", conf.path().display());
+        assert!(read(&format!("{beside_a_file}no")).is_ok());
+        assert!(read(&format!("{beside_a_file}yes")).is_err());
     }
 }

@@ -22,7 +22,6 @@ http.listen={{ $any }}:9181
 tls.key.store=/etc/ottla/server.pem
 tls.trust.store=/etc/ottla/ca.pem
 tls.client.auth=none
-kafka.tls.client.auth=broker
 peer.tls=true
 auth.required=digest
 config.providers=env,file
@@ -76,7 +75,7 @@ config.providers.file.param.allowed.paths=/etc/ottla/broker.secrets
 {{- with $root.Values.bucket }}
 {{- if .url }}
 bucket.url={{ .url }}
-bucket.s3.region={{ .region }}
+bucket.s3.region={{ .region | default "us-east-1" }}
 bucket.s3.credentials={{ required "bucket.url needs bucket.credentials" .credentials }}
 bucket.s3.endpoint={{ required "bucket.url needs bucket.endpoint: amazon, or a server's URL" .endpoint }}
 {{- if and (eq .credentials "environment") (not .secret) }}{{ fail "bucket.credentials=environment needs bucket.secret" }}{{ end }}

@@ -13,6 +13,10 @@ metadata:
   name: console
 spec:
   type: {{ $values.serviceType }}
+  {{- with $values.sourceRanges }}
+  {{- if ne $values.serviceType "LoadBalancer" }}{{ fail "console.sourceRanges needs console.serviceType=LoadBalancer" }}{{ end }}
+  loadBalancerSourceRanges: {{- toYaml . | nindent 4 }}
+  {{- end }}
   selector: {{- include "ottla.labels" "console" | nindent 4 }}
   ports:
     - {name: https, port: 9080}
