@@ -143,13 +143,6 @@ impl Config {
     pub fn from_settings(settings: &Settings) -> Result<Self, ConfigError> {
         refuse_a_brokers_file(settings)?;
         let mut mistakes = Mistakes::default();
-        let keys = || {
-            KEYS.into_iter()
-                .chain(members::KEYS)
-                .chain(zookeeper::KEYS)
-                .chain(access::KEYS)
-                .chain(kerberos::KEYS)
-        };
         mistakes.or_default(settings.check_keys(|key| keys().any(|known| known == key), keys()));
         let defaults = Self::new(mistakes.or_default(settings.required("data.dir")));
         let member_id = settings.number("id", defaults.member_id.0, members::MEMBER_IDS);
@@ -215,6 +208,14 @@ impl Config {
         mistakes.check()?;
         Ok(config)
     }
+}
+
+fn keys() -> impl Iterator<Item = &'static str> {
+    KEYS.into_iter()
+        .chain(members::KEYS)
+        .chain(zookeeper::KEYS)
+        .chain(access::KEYS)
+        .chain(kerberos::KEYS)
 }
 
 fn refuse_a_brokers_file(settings: &Settings) -> Result<(), ConfigError> {

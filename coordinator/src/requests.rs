@@ -10,7 +10,7 @@ mod admin;
 mod authentication;
 mod backup;
 mod client_request;
-mod configured;
+pub mod configured;
 mod kerberos;
 mod members;
 mod opening;

@@ -351,6 +351,16 @@ def volumes_at_other_folders(engine):
 
 
 @check
+def a_volume_that_cannot_be_written(engine):
+    broker = engine.create("kafka")
+    place = broker.path("/bitnami/kafka")
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "ro", "tmpfs", place], check=True)
+    broker.start().until_logged(READY)
+    assert broker.stop() == 0 and broker.path("/var/lib/kafka/data/meta.properties").exists()
+    subprocess.run(["umount", place], check=True)
+
+
+@check
 def a_user_in_the_start_script(engine):
     script = "echo kafka-storage format --add-scram x >>/etc/confluent/docker/configure; /etc/confluent/docker/run"
     refused(engine.create("kafka", command=["sh", "-c", script]), "KAFKA_SASL_SCRAM_INITIAL_USERS")

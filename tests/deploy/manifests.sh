@@ -2,7 +2,8 @@
 # Checks the Kubernetes manifests against Kubernetes' schemas, and the compose file with "docker compose config".
 # Neither needs an engine, and neither runs a container.
 # usage: manifests.sh FOLDER      FOLDER has `ottla`
-# Installs kubernetes-validate into $SUITES_DIR (default: target/suites). Needs python3 with venv, and Docker Compose 2.
+# Installs kubernetes-validate into $SUITES_DIR (default: target/suites). Needs python3 with venv, and Docker Compose 2
+# or micromamba, which installs it there.
 set -euo pipefail
 . "$(dirname "$0")/../harness/suite.sh"
 use_binaries "${1:-}"
@@ -17,8 +18,11 @@ if docker compose version >/dev/null 2>&1; then
     compose="docker compose"
 elif docker-compose version --short 2>/dev/null | grep -qv '^1\.'; then
     compose=docker-compose
+elif command -v micromamba >/dev/null; then
+    compose=$SUITES_DIR/compose/bin/docker-compose
+    [ -x "$compose" ] || micromamba create -qy -p "$SUITES_DIR/compose" -c conda-forge docker-compose=5.5.1
 else
-    echo "skipped: the compose file needs Docker Compose 2 or later"
+    echo "skipped: the compose file needs Docker Compose 2 or later, or micromamba"
     exit 77
 fi
 $compose -f "$top/deploy/container/compose.yaml" config --quiet

@@ -85,18 +85,18 @@ def restored_member_leads(status: str) -> bool:
 
 
 def restore() -> None:
-    backup, stop, create, status, add, repaired, check, tidy = blocks("backup.md")
+    backup, stop, create, status, add, check, tidy = blocks("backup.md")
     # Running brokers write topics back also to an empty ensemble, but only the backup has this node.
     run("ottla coordinator create /only-in-the-backup yes")
     run(backup)
     run("ottla topics create later --partitions 1 && echo kept | ottla produce later")
     run(stop)
-    advice = run(create)
+    created = attempt(create)
+    expect(created.returncode == 0 and "with 2 topics" in created.stderr, "the restore says what the backup holds")
     for command in re.findall(r"^ottla coordinator add .*", add, re.M):
-        expect(command in advice, f"the restore has printed {command}")
+        expect(command in created.stdout, f"the restore has printed {command}")
     until(lambda: restored_member_leads(status), "the restored member leads", pause_s=1)
     run(add)
-    until(lambda: attempt(repaired).returncode == 0, "a broker has repaired the tree", pause_s=1)
     run(check)
     run(tidy)
     expect(run("ottla coordinator get /only-in-the-backup").strip() == "yes", "the backup was read")

@@ -15,7 +15,7 @@ mod plan;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_util::FutureExt as _;
 use ottla_common::cluster_tree::{
@@ -27,10 +27,12 @@ use ottla_common::coordination::client::{Client, CoordinationClientError};
 use ottla_common::coordination::leader_election::LeaderElection;
 use ottla_common::coordination::protocol::{CoordinationError, CreateMode, Op};
 use ottla_common::coordination::subscription::{Subscription, SubscriptionEvent};
+use ottla_common::problems::Problems;
 use ottla_common::types::{BrokerId, Zxid};
 use ottla_metadata::config::Overrides;
 use ottla_metadata::image::MetadataImage;
 use ottla_metadata::watcher::RepairTree;
+use parking_lot::Mutex;
 use tracing::{error, info, warn};
 
 use self::plan::Plan;
@@ -40,6 +42,9 @@ use super::writes::write;
 
 /// The ephemeral lock node of the repairing broker.
 const REPAIR_LOCK: &str = "/cluster/repairing";
+
+/// The key of a failed repair among the warnings of `/health`.
+const PROBLEM: &str = "metadata/repair";
 
 /// The pause between two attempts.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
@@ -55,6 +60,19 @@ const ATTEMPTS_PER_LOG: usize = 20;
 pub(crate) struct TreeRepair {
     pub client: Client,
     pub broker_id: BrokerId,
+    pub problems: Problems,
+    pub pending: PendingRepair,
+}
+
+/// When a repair began that has not ended. Meanwhile the broker's metadata is not updated, although
+/// it reaches the coordinators.
+#[derive(Clone, Default)]
+pub(crate) struct PendingRepair(Arc<Mutex<Option<Instant>>>);
+
+impl PendingRepair {
+    pub(crate) fn age(&self) -> Option<Duration> {
+        self.0.lock().map(|since| since.elapsed())
+    }
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -65,7 +83,8 @@ enum RepairError {
     Overtaken,
     #[error(
         "the coordinators at coordinator.connect serve cluster {found}, but this broker belongs to \
-         cluster {own}: wrote nothing there. Correct coordinator.connect"
+         cluster {own}: wrote nothing there. Correct coordinator.connect, or if they were \
+         restored from another cluster's backup, restore this one's and keep this broker running"
     )]
     OtherCluster { found: String, own: Arc<str> },
     #[error(
@@ -118,16 +137,17 @@ impl TreeRepair {
              a backup: writing back the changes that it lacks. Records are safe; partitions have \
              no leaders until this is done"
         );
+        *self.pending.0.lock() = Some(Instant::now());
         for attempt in 0_usize.. {
-            match self.attempt(known).await {
-                Ok(()) => return,
-                Err(error) if attempt % ATTEMPTS_PER_LOG == 0 => {
-                    error!(%error, "cannot repair the coordinator's tree; retrying");
-                }
-                Err(_) => {}
+            let Err(error) = self.attempt(known).await else { break };
+            self.problems.set(PROBLEM, format!("cannot repair the coordinator's tree: {error}"));
+            if attempt % ATTEMPTS_PER_LOG == 0 {
+                error!(%error, "cannot repair the coordinator's tree; retrying");
             }
             tokio::time::sleep(RETRY_PAUSE).await;
         }
+        self.problems.clear(PROBLEM);
+        *self.pending.0.lock() = None;
     }
 
     async fn attempt(&self, known: &MetadataImage) -> Result<(), RepairError> {

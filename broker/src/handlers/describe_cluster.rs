@@ -3,7 +3,8 @@
 //! Behaviour:
 //! - Returns the cluster ID, the controller, and the live brokers with their endpoints for the
 //!   client's listener.
-//! - A broker that cannot reach the coordinators adds the age of its metadata (`metadata_age`).
+//! - A broker that cannot reach the coordinators, or has yet to repair their tree, adds the age of
+//!   its metadata (`metadata_age`).
 //!
 //! Version notes: 1 endpoint type (KIP-919): brokers know only brokers; 2 fenced brokers
 //! (KIP-1073): those that are down and not unregistered, with their last addresses. The list comes
@@ -122,6 +123,7 @@ pub(crate) fn handle(
         },
         ..DescribeClusterResponse::default()
     };
-    metadata_age::set(&mut response, context.parts.admin.silence());
+    let age = context.parts.admin.silence().or_else(|| context.parts.pending_repair.age());
+    metadata_age::set(&mut response, age);
     response
 }

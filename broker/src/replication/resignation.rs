@@ -255,8 +255,7 @@ impl Resignation {
     ) -> Result<BTreeMap<TopicPartition, LogAtStart>, CoordinationClientError> {
         let found = self.client.get(&BrokerDirectories::path(self.broker_id)).await?;
         let found_at = found.as_ref().map_or(Zxid(0), |(_, stat)| stat.mzxid);
-        // An ensemble that is made from a backup or a survivor adds this step to its zxid.
-        let is_restored = found.is_some() && image.zxid.0.abs_diff(found_at.0) > ZXID_STEP / 2;
+        let is_restored = found.is_some() && is_of_earlier_ensemble(found_at, image);
         let known = found.and_then(|(data, _)| BrokerDirectories::decode(&data).ok());
         let known = known.unwrap_or_default();
         let is_one_gone = known.directories.iter().any(|id| !kept.directories.contains_key(id));
@@ -319,7 +318,9 @@ impl Resignation {
         image: &MetadataImage,
     ) -> Result<(), CoordinationClientError> {
         let repair = self.client.exists(TreeHistory::PATH).await?;
-        if repair.is_some_and(|stat| stat.mzxid > recorded_at) {
+        // A backup may hold the mark of a repair after an earlier restore.
+        let is_current = |at: Zxid| at > recorded_at && !is_of_earlier_ensemble(at, image);
+        if repair.is_some_and(|stat| is_current(stat.mzxid)) {
             return Ok(());
         }
         error!(
@@ -570,6 +571,11 @@ fn state_without(
         ..state.clone()
     };
     (left != *state).then_some(left)
+}
+
+/// An ensemble that is made from a backup or a survivor adds [`ZXID_STEP`] to its zxid.
+fn is_of_earlier_ensemble(zxid: Zxid, image: &MetadataImage) -> bool {
+    image.zxid.0.abs_diff(zxid.0) > ZXID_STEP / 2
 }
 
 #[cfg(test)]

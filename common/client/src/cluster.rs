@@ -318,8 +318,11 @@ impl Cluster {
     }
 
     async fn open(&self, address: &str) -> Result<Connection, ClientError> {
-        let connect = Connection::connect(address, &self.inner.options.client);
-        let Some(pinned) = &self.inner.pinned else { return connect.await };
+        let options = &self.inner.options.client;
+        let Some(pinned) = &self.inner.pinned else {
+            return Connection::connect(address, options).await;
+        };
+        let connect = Connection::connect_once(address, options);
         let connection = pinned.refused_logins.attempt(address, connect).await?;
         pinned.verify(&connection).await?;
         Ok(connection)

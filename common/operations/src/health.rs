@@ -77,7 +77,11 @@ impl fmt::Display for HealthProblem {
             Self::Silent { broker, reason } => {
                 write!(f, "broker {broker} does not answer: {reason}")
             }
-            Self::CutOff(broker) => write!(f, "broker {broker} cannot reach the coordinators"),
+            Self::CutOff(broker) => write!(
+                f,
+                "broker {broker} cannot reach the coordinators, or they lack its metadata; its \
+                 log says which"
+            ),
             Self::DiskHung { broker, path } => {
                 write!(f, "the disk of {path} on broker {broker} hangs")
             }
@@ -103,7 +107,8 @@ impl fmt::Display for HealthProblem {
                 write!(f, "coordinator {id} at {address} does not keep up")
             }
             Self::CoordinatorsUnknown => f.write_str(
-                "no broker says whether all coordinators work (that takes Describe on the cluster)",
+                "no broker says whether all coordinators work (that takes a running broker, and \
+                 Describe on the cluster)",
             ),
         }
     }

@@ -87,6 +87,14 @@ impl Connection {
         })
     }
 
+    /// Like [`Self::connect`], for a caller that spaces out refused logins itself.
+    pub fn connect_once<'a>(
+        address: &'a str,
+        options: &'a ClientOptions,
+    ) -> BoxFuture<'a, Result<Self, ClientError>> {
+        Box::pin(Self::connect_in_time(address, options))
+    }
+
     async fn connect_in_time(address: &str, options: &ClientOptions) -> Result<Self, ClientError> {
         let timeout_ms = options.connect_timeout_ms;
         let connect = async {

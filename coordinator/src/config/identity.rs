@@ -8,7 +8,7 @@ use ottla_common::config::{ConfigError, Settings, Source, providers};
 use ottla_common::types::MemberId;
 
 use super::members::{ConfiguredMember, EnsembleConfig, MEMBER_IDS};
-use super::refuse_a_brokers_file;
+use super::{keys, refuse_a_brokers_file};
 
 /// A member as `serve` would start it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,6 +32,8 @@ impl MemberIdentity {
             settings.add_file(file)?;
         }
         refuse_a_brokers_file(&settings)?;
+        let is_known = |key: &str| key.starts_with(providers::KEY) || keys().any(|it| it == key);
+        settings.check_keys(is_known, keys())?;
         settings.retain(|key, _| {
             ["id", "data.dir", "members"].contains(&key) || key.starts_with(providers::KEY)
         });
@@ -87,6 +89,7 @@ mod tests {
         for (text, cause) in [
             (MEMBERS.to_owned(), "data.dir must be set"),
             (format!("id=3\ndata.dir=/d\n{MEMBERS}"), "there is no member 3"),
+            ("dataDir=/d\nserver.1=one:2888:3888".to_owned(), "unknown key"),
             ("node.id=1\nlog.dirs=/d".to_owned(), "this is a broker's file"),
         ] {
             let error = read(&text, None, None).unwrap_err();

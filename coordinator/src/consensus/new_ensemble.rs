@@ -19,7 +19,7 @@ use crate::storage::files::{Files, FolderLock};
 use crate::storage::leader_history::LeaderHistory;
 use crate::storage::snapshot::{SnapshotReader, Snapshots};
 use crate::storage::wal::{Wal, WalOptions};
-use crate::tree::{Action, Command, Expiry, StateMachine};
+use crate::tree::{Action, Command, Expiry, StateMachine, Tree};
 
 /// The files and folders of a member, besides its lock.
 const PARTS: [&str; 4] = ["log", "snapshots", "committed", "hard_state"];
@@ -129,6 +129,11 @@ impl RecoverySource {
         ottla_common::protected_mode::mark(folder).map_err(StorageError::io("mark", folder))?;
         let (folder, committed, last) = (folder.to_owned(), index, index);
         Ok(Self { folder, files, machine, term, membership, committed, last, _lock: lock })
+    }
+
+    /// The tree that the new ensemble will have.
+    pub fn tree(&self) -> &Tree {
+        self.machine.tree()
     }
 
     /// Founds the ensemble: writes its snapshot, log and hard state to the folder. After a crash

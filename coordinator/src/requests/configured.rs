@@ -78,7 +78,7 @@ impl Service {
 }
 
 /// The command that adds a member.
-fn addition(id: MemberId, member: &Member) -> String {
+pub fn addition(id: MemberId, member: &Member) -> String {
     let mut command = format!("ottla coordinator add {id} --peer {}", member.peer_address);
     let client = &member.client_address;
     match client.rsplit_once(':') {

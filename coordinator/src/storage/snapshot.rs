@@ -306,7 +306,7 @@ impl SnapshotReader {
         let term = u64::from_le_bytes(fields.take());
         let corrupt = |reason: String| Err(StorageError::corrupt(path, 0, reason));
         if magic != MAGIC {
-            return corrupt("it does not begin as a snapshot".to_owned());
+            return corrupt("it is neither a snapshot nor a backup".to_owned());
         }
         if version != VERSION {
             return corrupt(format!("its format {version} is not one that this build reads"));
@@ -369,7 +369,7 @@ impl SnapshotReader {
         }
         let length = usize::try_from(length).unwrap_or(usize::MAX);
         if length > PAYLOAD_SIZE_MAX || length as u64 > self.length - self.position {
-            return Err(self.corrupt("the length of a record cannot be"));
+            return Err(self.corrupt("it is cut short, or the length of a record is damaged"));
         }
         let mut record = vec![0; length];
         self.fill(&mut record)?;

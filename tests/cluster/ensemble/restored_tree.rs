@@ -12,11 +12,15 @@ use ottla_client::admin::{Admin, NewTopic};
 use ottla_client::cluster::{Cluster, ClusterOptions};
 use ottla_client::consumer::{Consumer, ConsumerOptions, Position};
 use ottla_client::producer::{Acks, Producer, ProducerOptions, ProducerRecord};
+use ottla_common::cluster_tree::RESTORED_PATH;
 use ottla_common::coordination::client::{Client, ClientConfig};
 use ottla_common::coordination::protocol::CreateMode;
 use ottla_common::coordination::subscription::{Subscription, SubscriptionEvent};
-use ottla_common::types::TopicPartition;
+use ottla_common::types::{MemberId, TopicPartition};
+use ottla_coordinator::consensus::new_ensemble::RecoverySource;
+use ottla_coordinator::consensus::raft::Member;
 use ottla_metadata::image::MetadataImage;
+use ottla_protocol::metadata_age;
 use ottla_protocol::records::RecordLimits;
 use ottla_tests::brokers::Brokers;
 use ottla_tests::proxy::Proxy;
@@ -159,6 +163,62 @@ async fn brokers_restore_the_tree_of_an_empty_coordinator() {
     brokers.stop_broker(1).await.unwrap();
     brokers.start_broker(1).await.unwrap();
     assert_eq!(read(&brokers, "t", 20).await, (0..20).collect::<Vec<_>>());
+    brokers.stop().await;
+}
+
+/// Restarts the coordinator as a new ensemble that is made from `copy`, as from a backup.
+async fn restore_as_new(brokers: &mut Brokers, copy: &Path) {
+    let replace = |folder: &Path| {
+        std::fs::remove_dir_all(folder)?;
+        copy_folder(copy, folder)?;
+        RecoverySource::survivor(folder)?.found(MemberId(1), Member::default(), 0)?;
+        Ok(())
+    };
+    brokers.restart_coordinator(replace).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deletions_are_held_also_after_the_restore_of_a_backup_with_an_earlier_repair() {
+    let mut brokers = Brokers::start(1, &[SHORT_SESSIONS]).await.unwrap();
+    let (first, second) = (ottla_testing::folder(), ottla_testing::folder());
+    brokers.restart_coordinator(|folder| copy_folder(folder, first.path())).await.unwrap();
+    create_topic(&brokers, "t", 1).await;
+    restore_as_new(&mut brokers, first.path()).await;
+    until_repaired(&brokers, 1).await;
+    brokers.restart_coordinator(|folder| copy_folder(folder, second.path())).await.unwrap();
+    brokers.stop_broker(1).await.unwrap();
+    restore_as_new(&mut brokers, second.path()).await;
+    brokers.start_broker(1).await.unwrap();
+    let client = client_at(brokers.coordinator).await;
+    assert!(client.exists(RESTORED_PATH).await.unwrap().is_some());
+    client.close().await;
+    brokers.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_broker_is_not_healthy_while_the_coordinator_has_another_clusters_tree() {
+    let (own, foreign) = (ottla_testing::folder(), ottla_testing::folder());
+    let mut other = Brokers::start(1, &[SHORT_SESSIONS]).await.unwrap();
+    other.restart_coordinator(|folder| copy_folder(folder, foreign.path())).await.unwrap();
+    other.stop().await;
+    let mut brokers = Brokers::start(1, &[SHORT_SESSIONS]).await.unwrap();
+    brokers.restart_coordinator(|folder| copy_folder(folder, own.path())).await.unwrap();
+    create_topic(&brokers, "t", 1).await;
+    let admin = Admin::new(connect(&brokers).await);
+
+    restore_as_new(&mut brokers, foreign.path()).await;
+    let problems = brokers.broker(1).parts().problems.clone();
+    let is_named = async {
+        while !problems.sentences().concat().contains("another cluster's backup") {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    tokio::time::timeout(TIMEOUT, is_named).await.unwrap();
+    assert!(metadata_age::get(&admin.describe_cluster(false).await.unwrap()).is_some());
+
+    restore_as_new(&mut brokers, own.path()).await;
+    until_repaired(&brokers, 1).await;
+    assert!(!problems.sentences().concat().contains("cannot repair"));
     brokers.stop().await;
 }
 

@@ -163,7 +163,7 @@ def check_authority_stays():
     for options in (["--new"], []):
         result = attempt("kubectl", "apply", "-f", "-", stdin=run(script, *options, NAMESPACE, WORK / "elsewhere"))
         check(f"another authority replaces no secret {options}", "immutable" in result.stderr and objects(NAMESPACE) == before, result)
-    (WORK / "elsewhere/kubernetes.options").write_text("brokers=3\n")
+    (WORK / "elsewhere/kubernetes.type").unlink()
     secrets = run(script, NAMESPACE, WORK / "elsewhere")
     check("the secrets of a folder of 0.1 keep their type", {each["type"] for each in yaml.safe_load_all(secrets)} == {"Opaque"})
     result = attempt("kubectl", "apply", "-f", "-", stdin=secrets)

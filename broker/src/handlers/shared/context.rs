@@ -26,6 +26,7 @@ use super::streams_topics::StreamsTopics;
 use crate::controller::admin::{AdminError, ClusterAdmin};
 use crate::controller::internal_topics::InternalTopic;
 use crate::controller::producer_ids::ProducerIds;
+use crate::controller::repair::PendingRepair;
 use crate::groups::Groups;
 use crate::handlers::produce::TakenBack;
 use crate::metrics::Metrics;
@@ -82,6 +83,7 @@ pub struct Parts {
     pub metrics: Arc<Metrics>,
     /// What `/health` lists as warnings.
     pub problems: Problems,
+    pub(crate) pending_repair: PendingRepair,
     pub telemetry: ClientTelemetry,
     pub quotas: Arc<Quotas>,
     /// The memory of responses, for handlers that read records into theirs.
@@ -113,6 +115,7 @@ pub struct Services {
     pub unread: UnreadReplies,
     pub(crate) descriptors: Descriptors,
     pub problems: Problems,
+    pub(crate) pending_repair: PendingRepair,
     pub peers: Peers,
     pub background: Shutdown,
 }
@@ -183,6 +186,7 @@ impl Parts {
             tiering: services.tiering,
             metrics,
             problems: services.problems,
+            pending_repair: services.pending_repair,
             telemetry: ClientTelemetry::new(Clock::system(), telemetry_size_max),
             streams_topics: StreamsTopics::default(),
             peers: services.peers,

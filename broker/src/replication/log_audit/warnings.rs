@@ -27,8 +27,10 @@ pub(super) fn update(
     report(problems, "metadata/flaws", flaws, image.flaws.sentences());
     let unserved = inputs.replicas.unserved_topics();
     let unknown = "logs of these topics are kept but not served, because /brokers/topics lacks \
-                   them or gives them another ID. Put the znodes back, or stop the broker and \
-                   remove the folders";
+                   them or gives them another ID. Do not create them again, which moves the logs \
+                   to the trash. To get them back, see \
+                   docs/operate/recovery.md#topics-that-the-backup-lacks; to give them up, stop \
+                   the broker and remove the folders";
     report(problems, "metadata/unknown", unknown, unserved.unknown.iter().map(ToString::to_string));
     let unassigned = "logs of these topics are no longer assigned to this broker, and are kept \
                       until all assigned replicas are in sync";

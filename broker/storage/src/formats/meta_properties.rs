@@ -111,7 +111,9 @@ impl MetaProperties {
         {
             return Err(wrong(format!(
                 "the directory belongs to cluster {own} and this broker joins cluster {expected}; \
-                 correct log.dirs or the coordinator's address"
+                 correct log.dirs or the coordinator's address. If the coordinators have lost \
+                 their data, leave this directory as it is, and restore them: see \
+                 docs/operate/backup.md#restore"
             )));
         }
         Ok(())

@@ -103,7 +103,8 @@ async fn generate(
             | Err(CoordinationClientError::Refused(CoordinationError::BadVersion { .. })) => {}
             Ok(NextId::OtherPath(other)) => bail!(
                 "zookeeper.connect has the path {path:?}, but the brokers of these coordinators \
-                 have {other:?}. Coordinators hold one cluster: give each cluster its own"
+                 have {other:?}. Coordinators hold one cluster: give each cluster its own. If it \
+                 is the same cluster, use that path, or run \"zkCli.sh set {COUNTER} {path}\""
             ),
             Err(error @ CoordinationClientError::Refused(CoordinationError::NoAuth { .. })) => {
                 return Err(error).context("cannot generate an ID; set KAFKA_BROKER_ID");

@@ -208,10 +208,13 @@ fn add(given: &mut ZooSettings, name: &str, rest: &str, value: &str) -> anyhow::
 /// Fails for a variable without effect that asks for security, which the member would lack.
 fn refuse_security(name: &str, rest: &str, value: &str) -> anyhow::Result<()> {
     let is_off = ["no", "false", "0"].contains(&value.to_ascii_lowercase().as_str());
-    if !is_off && SECURITY_WORDS.iter().any(|word| rest.contains(word)) {
+    // Beside a mounted file, the keys in this one are not read either.
+    let asked = if rest == "CFG_EXTRA" { value.to_ascii_uppercase() } else { rest.to_owned() };
+    if !is_off && SECURITY_WORDS.iter().any(|word| asked.contains(word)) {
         bail!(
             "${name} is not read, and the coordinator would lack the security that it asks for; \
-             remove it, and put the keys for that into a mounted zoo.cfg or into ZOO_CFG_EXTRA"
+             remove it, and put the keys for that into your mounted zoo.cfg, or without one into \
+             ZOO_CFG_EXTRA"
         );
     }
     Ok(())
@@ -325,5 +328,7 @@ mod tests {
         let beside_a_file = format!("ZOO_CONF_DIR={}\nZOO_ENABLE_AUTH=", conf.path().display());
         assert!(read(&format!("{beside_a_file}no")).is_ok());
         assert!(read(&format!("{beside_a_file}yes")).is_err());
+        let extra = "no\nZOO_CFG_EXTRA=sessionRequireClientSASLAuth=true";
+        assert!(read(&format!("{beside_a_file}{extra}")).is_err());
     }
 }

@@ -54,7 +54,7 @@ pub(crate) async fn run(context: &Context, arguments: &HealthArguments) -> anyho
             _ if is_last => vec![HealthProblem::CoordinatorsUnknown],
             _ => Vec::new(),
         };
-        if arguments.ensemble {
+        if arguments.ensemble && report.brokers > 0 {
             report.problems.append(&mut warnings);
         }
         let Some(first) = report.problems.first() else {

@@ -44,7 +44,8 @@ pub(crate) async fn print(output: Output, admin: &Admin) -> anyhow::Result<()> {
     if let Some(age) = metadata_age {
         output.line(format_args!(
             "This state is {} s old: the broker cannot reach the coordinators. Check that a \
-             majority of them is running (\"ottla coordinator status\").",
+             majority of them is running (\"ottla coordinator status\"). If they were restored, \
+             read the broker's log.",
             age.as_secs()
         ))?;
     }

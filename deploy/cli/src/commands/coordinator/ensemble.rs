@@ -347,7 +347,10 @@ pub(crate) async fn verify(context: &Context) -> anyhow::Result<()> {
         return context.output.done(format_args!("All {} members agree", digests.len()));
     }
     print_missing(&ensemble);
-    bail!("cannot compare the members: one of them is too far behind; try again later")
+    bail!(
+        "cannot compare the members: one of them is too far behind; try again later. If \
+         \"ottla coordinator members\" does not list it, it needs \"ottla coordinator add\""
+    )
 }
 
 /// The newest zxid for which all members have a digest.

@@ -5,19 +5,22 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, bail};
 use clap::Args;
 use ottla_common::clock::wall_time_ms;
-use ottla_common::quantities::size_text;
+use ottla_common::cluster_tree::{ClusterId, TopicAssignment};
+use ottla_common::quantities::{count_of, size_text};
 use ottla_common::tasks;
 use ottla_common::types::MemberId;
 use ottla_coordinator::config::identity::MemberIdentity;
 use ottla_coordinator::config::members::MEMBER_IDS;
 use ottla_coordinator::consensus::new_ensemble::{NewEnsemble, RecoverySource};
 use ottla_coordinator::consensus::raft::{Member, MemberRole, Membership};
+use ottla_coordinator::requests::configured::addition;
 use ottla_coordinator::server::membership_of;
+use ottla_coordinator::tree::Tree;
 
 use super::backup_file::BackupFile;
 use super::ensemble::AuthArguments;
 use crate::context::Context;
-use crate::output::{confirm, misuse};
+use crate::output::{confirm, misuse, printable};
 
 /// Flags of `ottla coordinator new-ensemble`.
 #[derive(Args, Debug)]
@@ -153,14 +156,9 @@ fn print_created(
          empty folder and add it:",
     )?;
     for (other, member) in old.members.iter().filter(|(other, _)| **other != id) {
-        let client = match member.client_address.as_str() {
-            "" => String::new(),
-            address => format!(" --client {address}"),
-        };
-        let peer = &member.peer_address;
-        let is_learner = member.role == MemberRole::Learner && !member.rejoining;
-        let role = if is_learner { " --learner" } else { "" };
-        output.line(format_args!("  ottla coordinator add {other} --peer {peer}{client}{role}"))?;
+        // A member that was catching up is meant to be a voter.
+        let role = if member.rejoining { MemberRole::Voter } else { member.role };
+        output.line(format_args!("  {}", addition(*other, &Member { role, ..member.clone() })))?;
     }
     if old.members.len() < 2 {
         output.line("  ottla coordinator add ID --peer HOST:PORT --client HOST:PORT")?;
@@ -210,8 +208,20 @@ pub(crate) async fn restore(context: &Context, arguments: RestoreArguments) -> a
     let folder = data_dir.clone();
     let restoring = move || {
         let origin = RecoverySource::backup(&file, &folder, wall_time_ms())?;
+        eprintln!("{}", content_of(origin.tree()));
         origin.found(id, member, wall_time_ms())
     };
     let new = tasks::spawn_blocking(restoring).await??;
     print_created(context, &new, id, &data_dir, &members)
+}
+
+/// Lets an operator notice the backup of another cluster, or of an empty ensemble.
+fn content_of(tree: &Tree) -> String {
+    let id = tree.node(ClusterId::PATH).and_then(|node| ClusterId::decode(node.data()).ok());
+    let Some(ClusterId { id, .. }) = id else {
+        return "The backup holds no cluster of brokers.".to_owned();
+    };
+    let topics = tree.node(TopicAssignment::PARENT).map_or(0, |node| node.stat().num_children);
+    let topics = count_of(usize::try_from(topics).unwrap_or_default(), "topic");
+    format!("The backup holds the cluster {}, with {topics}.", printable(&id))
 }
