@@ -20,7 +20,7 @@ use super::live::{ListenerLimits, LiveConfig};
 use super::waiting::CoordinatorWait;
 use crate::controller::admin::ClusterAdmin;
 use crate::controller::producer_ids::ProducerIds;
-use crate::controller::repair::{PendingRepair, TreeRepair};
+use crate::controller::repair::TreeRepair;
 use crate::error::Error;
 use crate::handlers::shared::context::{Parts, Services};
 use crate::mirror::{LocalBroker, Mirrors};
@@ -99,13 +99,8 @@ pub(crate) async fn build(
         held.apply(image, delta);
     });
     // Writes back what the tree lacks if the coordinator is restored from an older copy.
-    let pending_repair = PendingRepair::default();
-    let tree_repair = TreeRepair {
-        client: client.clone(),
-        broker_id: config.broker_id,
-        problems: problems.clone(),
-        pending: pending_repair.clone(),
-    };
+    let tree_repair = TreeRepair::new(client.clone(), config.broker_id, problems.clone());
+    let pending_repair = tree_repair.pending.clone();
     let callbacks = TreeCallbacks { apply, repair: tree_repair.into_callback() };
     let publishers = Publishers { known: at_once, applied };
     background.spawn(follow(client.clone(), publishers, callbacks, background.clone()));

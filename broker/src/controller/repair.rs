@@ -120,6 +120,10 @@ impl Progress {
 }
 
 impl TreeRepair {
+    pub(crate) fn new(client: Client, broker_id: BrokerId, problems: Problems) -> Self {
+        Self { client, broker_id, problems, pending: PendingRepair::default() }
+    }
+
     /// The callback that the metadata watcher calls when it finds that the tree has gone back.
     pub(crate) fn into_callback(self) -> RepairTree {
         let repair = Arc::new(self);
