@@ -40,6 +40,12 @@ pub(crate) struct Position {
     pub max_bytes: i32,
 }
 
+impl Position {
+    fn end(self) -> LogEnd {
+        LogEnd { offset: self.fetch_offset, epoch: self.last_fetched_epoch }
+    }
+}
+
 /// A partition in a follower's fetch; an error if it is not on this broker.
 pub(crate) type Listed = (Key, Position, Result<Arc<Partition>, ErrorCode>);
 
@@ -142,8 +148,8 @@ impl FollowerSession {
         listed: Vec<Listed>,
         forgotten: &[Key],
     ) -> Result<i32, ErrorCode> {
-        let watched: Vec<(Key, Arc<Partition>)> =
-            listed.iter().filter_map(|(key, _, found)| Some((*key, found.clone().ok()?))).collect();
+        let held = |(key, position, found): &Listed| Some((*key, *position, found.clone().ok()?));
+        let watched: Vec<_> = listed.iter().filter_map(held).collect();
         let mut state = self.state.lock();
         match epoch {
             INITIAL_EPOCH | FINAL_EPOCH => *state = State::default(),
@@ -176,8 +182,13 @@ impl FollowerSession {
                 partition.unwatch(self, key);
             }
         }
-        for (key, partition) in watched {
+        for (key, position, partition) in watched {
             partition.watch_as_leader(self, key);
+            // The partition has taken this position already. If it has removed the follower from
+            // the ISR since, its request for a new one did not reach this session.
+            if partition.disregards(self.follower, position.end()) {
+                self.ask_again(key);
+            }
         }
         // Ends the wait of the previous fetch, which is overtaken now.
         self.changed.notify_one();
@@ -295,8 +306,7 @@ impl FollowerSession {
         let keys = std::mem::take(&mut state.committed);
         let partition = |key: &Key| {
             let Entry { position, partition, .. } = state.entries.get(key)?;
-            let end = LogEnd { offset: position.fetch_offset, epoch: position.last_fetched_epoch };
-            partition.clone().ok().filter(|partition| partition.has_prefix(end))
+            partition.clone().ok().filter(|partition| partition.has_prefix(position.end()))
         };
         keys.into_iter().filter_map(|key| Some((key, partition(&key)?))).collect()
     }

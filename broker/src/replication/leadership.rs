@@ -387,6 +387,11 @@ impl Leadership {
         self.watermark.advance(ends)
     }
 
+    /// Whether a follower was removed from the ISR after it last reported its position.
+    pub(crate) fn has_left(&self, broker_id: BrokerId) -> bool {
+        self.followers.get(&broker_id).is_some_and(|follower| follower.has_left)
+    }
+
     /// Whether a replica that has just fetched is ready to join the ISR.
     pub(crate) fn should_join(&self, broker_id: BrokerId, durability: Durability) -> bool {
         let Some(follower) = self.followers.get(&broker_id) else { return false };

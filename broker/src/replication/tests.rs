@@ -1,6 +1,7 @@
 //! Tests of partitions and the replica manager with real logs.
 
 mod cold_reads;
+mod rejoining;
 mod retries;
 mod tombstones;
 

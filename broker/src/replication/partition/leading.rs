@@ -281,6 +281,13 @@ impl Partition {
         Ok(wants_to_join)
     }
 
+    /// Whether a follower has to report this position again before it can rejoin the ISR. One whose
+    /// log diverges does not: it has to learn where to truncate, and then reports a new position.
+    pub(crate) fn disregards(&self, follower: BrokerId, end: LogEnd) -> bool {
+        self.with_leadership(|leadership, _| leadership.has_left(follower)).unwrap_or(false)
+            && self.has_prefix(end)
+    }
+
     fn with_leadership<T>(
         &self,
         act: impl FnOnce(&mut Leadership, PartitionSettings) -> T,

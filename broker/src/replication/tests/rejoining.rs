@@ -1,0 +1,76 @@
+//! A follower reports only changes, so one that another writer removes from the ISR must be asked
+//! for its position, or it would stay outside.
+
+use super::*;
+use crate::replication::follower_session::{FollowerSession, Position};
+use crate::replication::leadership::Ends;
+use crate::replication::partition::leading::FollowerPosition;
+
+const FOLLOWER: BrokerId = BrokerId(2);
+
+/// The first step of a fetch. Returns whether the follower should join the ISR.
+fn report(partition: &Partition, position: Position) -> bool {
+    let offset = position.fetch_offset;
+    let position = FollowerPosition {
+        follower: (FOLLOWER, 7),
+        current_leader_epoch: position.current_leader_epoch,
+        last_fetched_epoch: position.last_fetched_epoch,
+        log_start_offset: 0,
+        ends: Ends { log_end_offset: offset, flushed_offset: offset },
+        cleaned_offset: 0,
+        now_ms: 0,
+    };
+    partition.follower_fetched(position).unwrap()
+}
+
+/// The second step of a fetch.
+fn list(partition: &Arc<Partition>, session: &Arc<FollowerSession>, position: Position) {
+    let listed = ((partition.topic_id(), 0), position, Ok(Arc::clone(partition)));
+    session.begin(0, vec![listed], &[]).unwrap();
+}
+
+fn remove_follower(partition: &Partition) {
+    let state = PartitionImage { isr: vec![BROKER], state_version: 1, ..led_for_two() };
+    partition.apply(&state, Some(0)).unwrap();
+}
+
+fn error(session: &FollowerSession) -> Option<ErrorCode> {
+    session.next_due().unwrap().2.err()
+}
+
+const EMPTY: Position =
+    Position { current_leader_epoch: 0, fetch_offset: 0, last_fetched_epoch: -1, max_bytes: 9 };
+
+#[test]
+fn a_follower_that_is_removed_in_the_middle_of_its_fetch_is_asked_again() {
+    for has_fetched_before in [false, true] {
+        let folder = ottla_testing::folder();
+        let partition = leased(&folder, Arc::new(|_| true));
+        partition.apply(&led_for_two(), Some(0)).unwrap();
+        let session = FollowerSession::new(FOLLOWER, 7);
+        if has_fetched_before {
+            report(&partition, EMPTY);
+            list(&partition, &session, EMPTY);
+        }
+        report(&partition, EMPTY);
+        remove_follower(&partition);
+        list(&partition, &session, EMPTY);
+        assert_eq!(error(&session), Some(ErrorCode::ReplicaNotAvailable));
+        assert!(report(&partition, EMPTY));
+        list(&partition, &session, EMPTY);
+        assert_eq!(error(&session), None);
+    }
+}
+
+#[test]
+fn a_removed_follower_whose_log_diverges_is_served_so_that_it_can_truncate() {
+    let folder = ottla_testing::folder();
+    let partition = leased(&folder, Arc::new(|_| true));
+    partition.apply(&led_for_two(), Some(0)).unwrap();
+    remove_follower(&partition);
+    let ahead = Position { fetch_offset: 5, last_fetched_epoch: 0, ..EMPTY };
+    let session = FollowerSession::new(FOLLOWER, 7);
+    assert!(!report(&partition, ahead));
+    list(&partition, &session, ahead);
+    assert_eq!(error(&session), None);
+}
