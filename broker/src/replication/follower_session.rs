@@ -148,8 +148,8 @@ impl FollowerSession {
         listed: Vec<Listed>,
         forgotten: &[Key],
     ) -> Result<i32, ErrorCode> {
-        let held = |(key, position, found): &Listed| Some((*key, *position, found.clone().ok()?));
-        let watched: Vec<_> = listed.iter().filter_map(held).collect();
+        let watched: Vec<(Key, Arc<Partition>)> =
+            listed.iter().filter_map(|(key, _, found)| Some((*key, found.clone().ok()?))).collect();
         let mut state = self.state.lock();
         match epoch {
             INITIAL_EPOCH | FINAL_EPOCH => *state = State::default(),
@@ -182,13 +182,8 @@ impl FollowerSession {
                 partition.unwatch(self, key);
             }
         }
-        for (key, position, partition) in watched {
+        for (key, partition) in watched {
             partition.watch_as_leader(self, key);
-            // The partition has taken this position already. If it has removed the follower from
-            // the ISR since, its request for a new one did not reach this session.
-            if partition.disregards(self.follower, position.end()) {
-                self.ask_again(key);
-            }
         }
         // Ends the wait of the previous fetch, which is overtaken now.
         self.changed.notify_one();
@@ -244,8 +239,18 @@ impl FollowerSession {
         }
     }
 
-    /// Takes the next partition that may have something to send.
+    /// Takes the next partition that may have something to send. That is an error if the leader
+    /// needs a position which the follower would not report again by itself.
     pub(crate) fn next_due(&self) -> Option<Listed> {
+        let (key, position, found) = self.take_due()?;
+        let found = found.and_then(|it| match it.lacks_position(self.follower, position.end()) {
+            true => Err(ErrorCode::ReplicaNotAvailable),
+            false => Ok(it),
+        });
+        Some((key, position, found))
+    }
+
+    fn take_due(&self) -> Option<Listed> {
         let mut state = self.state.lock();
         loop {
             let key = state.pop_due()?;

@@ -387,9 +387,10 @@ impl Leadership {
         self.watermark.advance(ends)
     }
 
-    /// Whether a follower was removed from the ISR after it last reported its position.
-    pub(crate) fn has_left(&self, broker_id: BrokerId) -> bool {
-        self.followers.get(&broker_id).is_some_and(|follower| follower.has_left)
+    /// Whether a follower has reported this log end, and was not removed from the ISR since.
+    pub(crate) fn has_position(&self, broker_id: BrokerId, log_end_offset: i64) -> bool {
+        let counts = |it: &Follower| !it.has_left && it.ends.log_end_offset == log_end_offset;
+        self.followers.get(&broker_id).is_some_and(counts)
     }
 
     /// Whether a replica that has just fetched is ready to join the ISR.

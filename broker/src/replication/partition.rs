@@ -484,6 +484,17 @@ impl Partition {
         }
     }
 
+    /// Requests a flush of records that no client waits for, with disk durability. Monitoring and
+    /// consumers that read from followers look at the high watermark without asking the leader. A
+    /// follower has such records if it wrote them as the leader, or with page-cache durability; it
+    /// is not in sync until they are on disk.
+    pub(crate) fn flush_tail(&self) {
+        let ends = self.ends();
+        if self.needs_disk() && ends.flushed_offset < ends.log_end_offset {
+            self.request_flush();
+        }
+    }
+
     fn request_flush(&self) {
         self.shared.logs.flusher().request(&self.log());
     }

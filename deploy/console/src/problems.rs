@@ -48,7 +48,8 @@ pub(crate) fn suspects(snapshot: &Snapshot) -> Vec<Problem> {
     };
     if let Some(age) = snapshot.metadata_age {
         let age = duration(age.as_millis() as i64);
-        of_cluster(true, "Coordinators lost", format!("A broker has not reached them for {age}."));
+        let sentence = format!("A broker has had no metadata from them for {age}; see its log.");
+        of_cluster(true, "Coordinators lost", sentence);
     }
     for broker in &snapshot.brokers {
         let id = broker.id;

@@ -126,15 +126,6 @@ impl Partition {
         before + appended_size >= UNFLUSHED_SIZE_MAX
     }
 
-    /// Requests a flush of records that no client waits for, with disk durability. Monitoring and
-    /// consumers that read from followers look at the high watermark without asking this leader.
-    pub(crate) fn flush_tail(&self) {
-        let ends = self.ends();
-        if self.needs_disk() && self.is_leader() && ends.flushed_offset < ends.log_end_offset {
-            self.request_flush();
-        }
-    }
-
     /// Returns the log end and leader epoch, for [`Partition::committed`], if records acknowledged
     /// with `acks=1` may be uncommitted only because no request has waited for a flush. Requests
     /// that flush.
@@ -281,10 +272,12 @@ impl Partition {
         Ok(wants_to_join)
     }
 
-    /// Whether a follower has to report this position again before it can rejoin the ISR. One whose
-    /// log diverges does not: it has to learn where to truncate, and then reports a new position.
-    pub(crate) fn disregards(&self, follower: BrokerId, end: LogEnd) -> bool {
-        self.with_leadership(|leadership, _| leadership.has_left(follower)).unwrap_or(false)
+    /// Whether a follower has exactly this log, and so nothing more to report, although its
+    /// position does not count. It may have been removed from the ISR in the middle of its fetch,
+    /// or have been ahead of a mirror's leader when it reported.
+    pub(crate) fn lacks_position(&self, follower: BrokerId, end: LogEnd) -> bool {
+        end.offset == self.log_end_offset()
+            && self.with_leadership(|it, _| it.has_position(follower, end.offset)) == Some(false)
             && self.has_prefix(end)
     }
 

@@ -1,5 +1,4 @@
-//! A follower reports only changes, so one that another writer removes from the ISR must be asked
-//! for its position, or it would stay outside.
+//! A follower reports only changes. On an idle partition it must still get back into the ISR.
 
 use super::*;
 use crate::replication::follower_session::{FollowerSession, Position};
@@ -73,4 +72,33 @@ fn a_removed_follower_whose_log_diverges_is_served_so_that_it_can_truncate() {
     assert!(!report(&partition, ahead));
     list(&partition, &session, ahead);
     assert_eq!(error(&session), None);
+}
+
+#[test]
+fn a_follower_that_was_ahead_is_asked_again_once_the_leader_has_the_same_records() {
+    let folder = ottla_testing::folder();
+    let partition = leased(&folder, Arc::new(|_| true));
+    partition.apply(&led_for_two(), Some(0)).unwrap();
+    let ahead = Position { fetch_offset: 1, last_fetched_epoch: 0, ..EMPTY };
+    let session = FollowerSession::new(FOLLOWER, 7);
+    report(&partition, ahead);
+    list(&partition, &session, ahead);
+    append_one(&partition.log());
+    assert_eq!(error(&session), Some(ErrorCode::ReplicaNotAvailable));
+}
+
+#[test]
+fn a_former_leader_flushes_the_records_that_nobody_waited_for() {
+    let folder = ottla_testing::folder();
+    let partition = followed(&folder);
+    partition.apply(&led_for_two(), Some(0)).unwrap();
+    append_one(&partition.log());
+    let moved = PartitionImage { leader: Some(FOLLOWER), leader_epoch: 1, ..led_for_two() };
+    partition.apply(&moved, Some(0)).unwrap();
+    let (flushed, signals) = std::sync::mpsc::channel();
+    partition.on_flushed(Some(Arc::new(move || flushed.send(()).unwrap_or_default())));
+    partition.flush_tail();
+    while partition.follow_position().ends.flushed_offset < 1 {
+        signals.recv_timeout(Duration::from_secs(60)).expect("no flush");
+    }
 }

@@ -137,15 +137,16 @@ pub(super) fn degraded(evidence: &Evidence) -> Option<Finding> {
     if let Some((id, since_ms)) = isolated.next() {
         let ids: Vec<i32> = isolated.map(|(id, _)| *id).chain([*id]).collect();
         let sentence = format!(
-            "The coordinators are out of reach of {}, so no leader can be elected and no topic \
-             changed.",
+            "The coordinators are out of reach of {}, or lack this cluster's metadata, so no \
+             leader can be elected and no topic changed.",
             brokers(&ids)
         );
         let mut finding = Finding::of(Cause::Unavailable, sentence);
         finding
             .evidence
             .push(evidence.fact(since_ms, format!("Broker {id} last heard from them.")));
-        let next_step = "Bring a majority of the coordinators back, or repair the network to them.";
+        let next_step = "Bring a majority of the coordinators back, or repair the network to them. \
+                         If they serve, the broker's log names the cause.";
         return Some(finding.advise(next_step, command("coordinator status", &[])));
     }
     if evidence.group_name().is_some() {
