@@ -351,6 +351,22 @@ impl ClusterAdmin {
         self.image.reached(zxid, IMAGE_TIMEOUT).await;
     }
 
+    /// Waits until the image has the newest content of those of these nodes that exist.
+    pub(super) async fn catch_up_with_nodes(&self, paths: Vec<String>) {
+        if self.client.sync().await.is_err() {
+            return;
+        }
+        let mut newest = None;
+        for path in paths {
+            if let Ok(Some(stat)) = self.client.exists(&path).await {
+                newest = newest.max(Some(stat.mzxid));
+            }
+        }
+        if let Some(zxid) = newest {
+            self.shown_at(zxid).await;
+        }
+    }
+
     /// `shown_at` for a node that has the wanted content already: an earlier attempt, whose outcome
     /// was unknown, may have just written it.
     pub(super) async fn shown_as_found(&self, found: Option<&Stat>) {

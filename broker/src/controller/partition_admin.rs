@@ -206,19 +206,7 @@ impl ClusterAdmin {
         let paths = asked.iter().flat_map(|(topic, partitions)| {
             partitions.keys().map(move |number| PartitionState::path(topic, *number))
         });
-        let paths: Vec<String> = paths.take(CHECKED_STATES_MAX).collect();
-        if self.client.sync().await.is_err() {
-            return;
-        }
-        let mut newest = None;
-        for path in paths {
-            if let Ok(Some(stat)) = self.client.exists(&path).await {
-                newest = newest.max(Some(stat.mzxid));
-            }
-        }
-        if let Some(zxid) = newest {
-            self.shown_at(zxid).await;
-        }
+        self.catch_up_with_nodes(paths.take(CHECKED_STATES_MAX).collect()).await;
     }
 
     /// Decides and writes topic by topic; repeats on a newer image for partitions that lost a race.

@@ -9,8 +9,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_common::cluster_tree::{
-    ConfigKind, ConfigOverrides, MirrorLink, MirroredTopic, PartitionAssignment, PartitionState,
-    RestoredTopic, TopicAssignment, TrashedPartition, TrashedTopic,
+    BrokerRegistration, ConfigKind, ConfigOverrides, MirrorLink, MirroredTopic,
+    PartitionAssignment, PartitionState, RestoredTopic, TopicAssignment, TrashedPartition,
+    TrashedTopic,
 };
 use ottla_common::coordination::protocol::Op;
 use ottla_common::placement::{ReplicaCandidate, extend};
@@ -121,6 +122,13 @@ impl Holdings {
 }
 
 impl ClusterAdmin {
+    /// Waits until the image shows the running brokers of a deleted topic. One that has just
+    /// started may have the only complete copy.
+    pub(crate) async fn catch_up_with_holders(&self, topic: &TrashedTopic) {
+        let paths = topic.brokers().into_iter().map(BrokerRegistration::path).collect();
+        self.catch_up_with_nodes(paths).await;
+    }
+
     /// Restores a topic from `holdings`, which the brokers of the image `asked` have pinned.
     pub async fn restore_topic(
         &self,
