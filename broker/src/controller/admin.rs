@@ -352,19 +352,18 @@ impl ClusterAdmin {
     }
 
     /// Waits until the image has the newest content of those of these nodes that exist.
-    pub(super) async fn catch_up_with_nodes(&self, paths: Vec<String>) {
-        if self.client.sync().await.is_err() {
-            return;
-        }
+    pub(super) async fn catch_up_with_nodes(&self, paths: Vec<String>) -> Result<(), AdminError> {
+        self.client.sync().await.map_err(|error| AdminError::from_client(&error))?;
         let mut newest = None;
         for path in paths {
-            if let Ok(Some(stat)) = self.client.exists(&path).await {
-                newest = newest.max(Some(stat.mzxid));
-            }
+            let found = self.client.exists(&path).await;
+            let stat = found.map_err(|error| AdminError::from_client(&error))?;
+            newest = newest.max(stat.map(|stat| stat.mzxid));
         }
         if let Some(zxid) = newest {
             self.shown_at(zxid).await;
         }
+        Ok(())
     }
 
     /// `shown_at` for a node that has the wanted content already: an earlier attempt, whose outcome

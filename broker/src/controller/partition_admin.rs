@@ -206,7 +206,8 @@ impl ClusterAdmin {
         let paths = asked.iter().flat_map(|(topic, partitions)| {
             partitions.keys().map(move |number| PartitionState::path(topic, *number))
         });
-        self.catch_up_with_nodes(paths.take(CHECKED_STATES_MAX).collect()).await;
+        // Without a coordinator the write fails too, and reports that for each partition.
+        let _ = self.catch_up_with_nodes(paths.take(CHECKED_STATES_MAX).collect()).await;
     }
 
     /// Decides and writes topic by topic; repeats on a newer image for partitions that lost a race.

@@ -124,9 +124,12 @@ impl Holdings {
 impl ClusterAdmin {
     /// Waits until the image shows the running brokers of a deleted topic. One that has just
     /// started may have the only complete copy.
-    pub(crate) async fn catch_up_with_holders(&self, topic: &TrashedTopic) {
+    pub(crate) async fn catch_up_with_holders(
+        &self,
+        topic: &TrashedTopic,
+    ) -> Result<(), AdminError> {
         let paths = topic.brokers().into_iter().map(BrokerRegistration::path).collect();
-        self.catch_up_with_nodes(paths).await;
+        self.catch_up_with_nodes(paths).await
     }
 
     /// Restores a topic from `holdings`, which the brokers of the image `asked` have pinned.

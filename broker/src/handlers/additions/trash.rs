@@ -121,7 +121,7 @@ async fn restore(
     }
     context.charge_mutation(topic.partitions.len(), STRICT_FROM)?;
     let parts = &context.parts;
-    parts.admin.catch_up_with_holders(&topic).await;
+    parts.admin.catch_up_with_holders(&topic).await?;
     parts.admin.until_discarded(id).await;
     let asked = parts.image.load();
     let held = holdings(parts, &asked, &[id], true).await.remove(&id).unwrap_or_default();
