@@ -1,5 +1,6 @@
 //! The kinds of ECDSA that Java has and ring lacks: the curve P-521, and SHA-512 on any curve. They
-//! come from RustCrypto's crates; all other signatures are ring's.
+//! come from RustCrypto's crates; all other signatures are ring's. Also completes the keys that Java
+//! makes on ring's curves.
 
 use std::sync::{Arc, LazyLock};
 
@@ -14,11 +15,13 @@ use tokio_rustls::rustls::pki_types::{
 use tokio_rustls::rustls::sign::{Signer, SigningKey, public_key_to_spki};
 use tokio_rustls::rustls::{Error, SignatureAlgorithm, SignatureScheme};
 
-use super::der::{INTEGER, OCTET_STRING, SEQUENCE, element};
+use super::der::{BIT_STRING, INTEGER, OCTET_STRING, SEQUENCE, element, encoded};
 
 type Algorithm = &'static dyn SignatureVerificationAlgorithm;
 
 const P521_SCHEME: SignatureScheme = SignatureScheme::ECDSA_NISTP521_SHA512;
+/// `[1]` in a private key of SEC 1.
+const PUBLIC_KEY_TAG: u8 = 0xa1;
 
 static P256_SHA512: Ecdsa = Ecdsa(Curve::P256, Hash::Sha512);
 static P384_SHA512: Ecdsa = Ecdsa(Curve::P384, Hash::Sha512);
@@ -121,6 +124,42 @@ pub fn verify_es512(point: &[u8], message: &[u8], signature: &[u8]) -> bool {
     verified.is_ok()
 }
 
+/// The key of SEC 1 in one of PKCS #8, if it has this algorithm.
+fn inner_key<'a>(key: &'a PrivateKeyDer<'_>, algorithm: AlgorithmIdentifier) -> Option<&'a [u8]> {
+    let (_version, rest) = element(element(key.secret_der(), SEQUENCE)?.0, INTEGER)?;
+    let (_, rest) = element(rest, SEQUENCE).filter(|(found, _)| *found == algorithm.as_ref())?;
+    Some(element(rest, OCTET_STRING)?.0)
+}
+
+fn secret_number(sec1: &[u8]) -> Option<&[u8]> {
+    let (_version, rest) = element(element(sec1, SEQUENCE)?.0, INTEGER)?;
+    Some(element(rest, OCTET_STRING)?.0)
+}
+
+/// Adds the public key to a private one on P-256 or P-384. It is optional and Java's keytool leaves
+/// it out, but ring needs it. `None` for any other key.
+pub(super) fn with_public_key(key: &PrivateKeyDer<'_>) -> Option<PrivateKeyDer<'static>> {
+    macro_rules! pair_on {
+        ($curve:ident, $algorithm:expr) => {
+            inner_key(key, $algorithm).and_then(secret_number).and_then(|number| {
+                let key = $curve::ecdsa::SigningKey::from_slice(number).ok()?;
+                let point = key.verifying_key().to_sec1_point(false);
+                Some((key.to_bytes().to_vec(), point.as_bytes().to_vec()))
+            })
+        };
+    }
+    let (number, point) =
+        pair_on!(p256, alg_id::ECDSA_P256).or_else(|| pair_on!(p384, alg_id::ECDSA_P384))?;
+    // A string of bits starts with the count of those that are unused.
+    let public_key = encoded(BIT_STRING, &[&[0], point.as_slice()].concat())?;
+    let fields = [
+        encoded(INTEGER, &[1])?,
+        encoded(OCTET_STRING, &number)?,
+        encoded(PUBLIC_KEY_TAG, &public_key)?,
+    ];
+    Some(PrivateKeyDer::Sec1(encoded(SEQUENCE, &fields.concat())?.into()))
+}
+
 /// A private key on P-521. Its `Debug` output does not show it.
 #[derive(Clone, Debug)]
 pub(super) struct P521Key(Arc<p521::ecdsa::SigningKey>);
@@ -128,18 +167,12 @@ pub(super) struct P521Key(Arc<p521::ecdsa::SigningKey>);
 impl P521Key {
     /// `None` for any other key.
     pub(crate) fn new(key: &PrivateKeyDer<'_>) -> Option<Self> {
-        let mut sec1 = key.secret_der();
-        if let PrivateKeyDer::Pkcs8(_) = key {
-            let (_version, rest) = element(element(sec1, SEQUENCE)?.0, INTEGER)?;
-            let (algorithm, rest) = element(rest, SEQUENCE)?;
-            if algorithm != alg_id::ECDSA_P521.as_ref() {
-                return None;
-            }
-            sec1 = element(rest, OCTET_STRING)?.0;
-        }
-        let (_version, rest) = element(element(sec1, SEQUENCE)?.0, INTEGER)?;
+        let sec1 = match key {
+            PrivateKeyDer::Pkcs8(_) => inner_key(key, alg_id::ECDSA_P521)?,
+            _ => key.secret_der(),
+        };
         // No other curve in use has keys of this size. Some tools drop a leading zero.
-        let (number, _) = element(rest, OCTET_STRING).filter(|(number, _)| number.len() > 64)?;
+        let number = secret_number(sec1).filter(|number| number.len() > 64)?;
         Some(Self(Arc::new(p521::ecdsa::SigningKey::from_slice(number).ok()?)))
     }
 }

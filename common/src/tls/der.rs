@@ -1,6 +1,7 @@
-//! Takes DER apart, for the few structures that no parser of certificates covers.
+//! Reads and writes DER, for the few structures that no parser of certificates covers.
 
 pub(crate) const INTEGER: u8 = 0x02;
+pub(crate) const BIT_STRING: u8 = 0x03;
 pub(crate) const OCTET_STRING: u8 = 0x04;
 pub(crate) const SEQUENCE: u8 = 0x30;
 
@@ -18,4 +19,11 @@ pub(crate) fn element(bytes: &[u8], tag: u8) -> Option<(&[u8], &[u8])> {
         (digits.iter().fold(0, |sum, byte| sum << 8 | usize::from(*byte)), rest)
     };
     if first == tag { rest.split_at_checked(length) } else { None }
+}
+
+/// One element. `None` if the content has more than 255 bytes.
+pub(crate) fn encoded(tag: u8, content: &[u8]) -> Option<Vec<u8>> {
+    let length = u8::try_from(content.len()).ok()?;
+    let head: &[u8] = if length < 0x80 { &[tag, length] } else { &[tag, 0x81, length] };
+    Some([head, content].concat())
 }

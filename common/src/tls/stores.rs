@@ -4,13 +4,14 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use p12_keystore::error::Error as Pkcs12Error;
 use p12_keystore::{KeyStore, KeyStoreEntry, Pkcs12ImportPolicy};
 use tokio_rustls::rustls::crypto::ring::sign::any_supported_type;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::sign::{CertifiedKey, SigningKey};
 
 use super::chain::Trust;
-use super::curves::P521Key;
+use super::curves::{P521Key, with_public_key};
 use super::error::TlsError;
 use super::revocation::Revocations;
 use super::store_source::{Store, StoreSource, read_file};
@@ -41,7 +42,8 @@ pub(crate) fn certified_key(store: &Store) -> Result<Arc<CertifiedKey>, TlsError
     let read = read(store, Some(key_password)).map_err(|reason| refused(&reason))?;
     let (key, chain) = read.keys.into_iter().next().ok_or_else(|| refused("no key is in it"))?;
     let p521 = || P521Key::new(&key).map(|key| Arc::new(key) as Arc<dyn SigningKey>);
-    let key = any_supported_type(&key).ok().or_else(p521).ok_or_else(|| {
+    let completed = || any_supported_type(&with_public_key(&key)?).ok();
+    let key = any_supported_type(&key).ok().or_else(completed).or_else(p521).ok_or_else(|| {
         refused(
             "the key is not supported; use RSA of 2048 to 4096 bits, \
              P-256, P-384, P-521 or Ed25519",
@@ -137,7 +139,10 @@ fn of_jks(contents: jks::JksContents) -> Result<Contents, String> {
 fn of_pkcs12(bytes: &[u8], password: &str) -> Result<Contents, String> {
     // `Relaxed` keeps a key that has no certificate, so that `certified_key` can report that.
     let store = KeyStore::from_pkcs12(bytes, password, Pkcs12ImportPolicy::Relaxed);
-    let store = store.map_err(|error| format!("not opened: {error}"))?;
+    let store = store.map_err(|error| match error {
+        Pkcs12Error::MacError(_) => "the store is damaged, or its password is another".to_owned(),
+        error => format!("not opened: {error}"),
+    })?;
     let certificate = |certificate: &p12_keystore::Certificate| {
         CertificateDer::from(certificate.as_der().to_vec())
     };

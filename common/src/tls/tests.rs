@@ -213,6 +213,18 @@ async fn every_kind_of_store_is_read() {
     shake(&java, Some("client.pem")).await.unwrap();
 }
 
+#[tokio::test]
+async fn the_elliptic_keys_of_keytool_work_although_they_lack_their_public_half() {
+    for name in ["keytool-secp256r1.p12", "keytool-secp384r1.jks"] {
+        let own = Some(store(name, "password"));
+        let client = ConnectorOptions { trust_store: own.clone(), key_store: own, ..client(None) };
+        let subject = dial(&options(name, name, ClientAuth::Need), &client, "localhost").await;
+        assert_eq!(subject, Ok(Some("CN=localhost".to_owned())), "{name}");
+        let error = stores::certified_key(&store(name, "other")).unwrap_err().to_string();
+        assert!(error.contains("its password is another"), "{error}");
+    }
+}
+
 fn from_properties(pairs: &[[&str; 2]]) -> Result<ConnectorOptions, String> {
     let get = |key: &str| pairs.iter().find(|[k, _]| *k == key).map(|[_, v]| (*v).to_owned());
     SslProperties(&get).connector_options().map_err(|error| error.to_string())
