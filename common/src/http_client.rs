@@ -122,7 +122,12 @@ impl HttpClient {
         mut link: Link,
         request: Request<Full<Bytes>>,
     ) -> Result<HttpAnswer, FetchError> {
-        let (head, body) = link.sender.send_request(request).await?.into_parts();
+        let (head, body) = match link.sender.send_request(request).await {
+            Err(error) if error.is_parse() && !link.to.has_tls => {
+                return Err("the answer is not HTTP; if the server uses TLS, write https://".into());
+            }
+            answer => answer?.into_parts(),
+        };
         let body = Limited::new(body, self.body_size_max).collect().await?.to_bytes();
         *self.idle.lock() = Some(link);
         Ok(HttpAnswer { status: head.status, headers: head.headers, body })

@@ -1,12 +1,11 @@
 // `ottla connectors` and the console's pages, against a real Kafka Connect worker on a secure cluster.
 // Every secret here contains "hush". With $SCREENSHOTS it saves pictures of the pages in that folder.
-const { spawnSync } = require("node:child_process");
 const fs = require("node:fs");
 const path = require("node:path");
 const { after, before, test } = require("node:test");
-const { assert, checkQuality, cleanUp, file, openPage, request, run, scratch, start, startConsole, startDev, stop, until } = require("./harness");
+const { SINK, assertRefused, attempt, startWorker } = require("./connect-harness");
+const { assert, checkQuality, cleanUp, file, freePort, openPage, request, scratch, startConsole, startDev, stop, until } = require("./harness");
 
-const SINK = { "connector.class": "FileStreamSink", topics: "orders", file: "/dev/null" };
 // The worker fills in a path that contains the password, and the task repeats it when it fails.
 const BROKEN = {
   ...SINK,
@@ -17,7 +16,6 @@ const BROKEN = {
 };
 let dev, other, worker, url, site, page;
 
-const attempt = (words, { input, env } = {}) => spawnSync("ottla", words, { input, env: { ...process.env, ...env }, encoding: "utf8" });
 const tryTo = (words, input) => attempt([...dev.flags, "connectors", "--connect", url, ...words], { input });
 const connectors = (words, input) => dev.ottla(["connectors", "--connect", url, ...words], input);
 const create = (name, config) => connectors(["create", "-"], JSON.stringify({ name, config }));
@@ -28,12 +26,6 @@ const untilTasks = (name, state) => until(() => {
   return found.tasks.length > 0 && found.tasks.every((task) => task.state === state) && found;
 });
 const produce = (partition, count) => dev.ottla(["produce", "orders", "-p", `${partition}`], "order\n".repeat(count));
-
-function assertRefused(done, reason) {
-  assert.notEqual(done.status, 0, done.stdout);
-  assert.match(done.stderr, reason);
-  assert.doesNotMatch(done.stdout + done.stderr, /hush/);
-}
 
 async function look(name) {
   if (process.env.SCREENSHOTS) await page.screenshot({ path: `${process.env.SCREENSHOTS}/${name}.png`, fullPage: true });
@@ -47,25 +39,15 @@ async function openConnector(name) {
 }
 
 before(async () => {
-  const jars = run(path.join(__dirname, "../compat/java/kafka"), ["libs", path.join(__dirname, "../compat/connect/pom.xml")]).trim();
   [dev, other] = await Promise.all([startDev("--secure", "--no-console"), startDev("--no-console")]);
   dev.ottla(["topics", "create", "orders", "--partitions", "2"]);
-  url = `http://127.0.0.1:${run("python3", [path.join(__dirname, "../harness/servers/ports.py"), "1"]).trim()}`;
+  url = `http://127.0.0.1:${freePort()}`;
   const login = fs.readFileSync(dev.command_config, "utf8").split("\n").filter((line) => /^(security|ssl|sasl)\./.test(line));
-  const properties = file("worker.properties", [
-    `bootstrap.servers=${dev.address}`, `listeners=${url}`, "group.id=workers", "plugin.discovery=service_load", "offset.flush.interval.ms=500",
-    "config.providers=env", "config.providers.env.class=org.apache.kafka.common.config.provider.EnvVarConfigProvider",
-    ...["key", "value"].map((part) => `${part}.converter=org.apache.kafka.connect.storage.StringConverter`),
-    ...["config", "offset", "status"].flatMap((kind) => [`${kind}.storage.topic=_connect-${kind}`, `${kind}.storage.replication.factor=1`]),
-    "offset.storage.partitions=1", "status.storage.partitions=1",
-    ...["", "producer.", "consumer."].flatMap((prefix) => login.map((line) => prefix + line)),
-  ].join("\n"));
   process.env.SINK_FILE = path.join(scratch, "hush-1234", "out");
-  worker = start("java", [
-    "-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", `-Dlog4j2.configurationFile=${__dirname}/../compat/java/log4j2-tools.properties`,
-    "-cp", `${jars}/*`, "org.apache.kafka.connect.cli.ConnectDistributed", properties,
+  worker = startWorker(dev, url, [
+    "config.providers=env", "config.providers.env.class=org.apache.kafka.common.config.provider.EnvVarConfigProvider",
+    ...["", "producer.", "consumer."].flatMap((prefix) => login.map((line) => prefix + line)),
   ]);
-  worker.stdout.resume();
   await until(async () => (await request(`${url}/health`)).status === 200);
   site = (await startConsole(...dev.flags, "--shared-login", "--allow-changes", "--connect", url)).console;
   page = await openPage(site);
@@ -78,11 +60,11 @@ test("a connector is created in the console, paused, resumed and deleted", async
   await page.shows("No connectors yet");
   await page.follow("Create connector");
   const config = `name=first\nconnector.class=FileStreamSink\ntopics=orders\nfile=${scratch}/first\ndb.password=hush`;
-  await page.fillForm({ config: `${config}\nconfig.action.reload=hush-hush` });
+  await page.fillForm({ config: `${config}\ntasks.max.enforce=hush-hush` });
   await page.shows("db.password", "#preview");
   assert.doesNotMatch(await page.locator("#preview").innerHTML(), /hush/);
   await page.push("Create");
-  await page.shows("Invalid value [hidden] for configuration config.action.reload");
+  await page.shows("Invalid value [hidden] for configuration tasks.max.enforce");
   await page.expectStatus(422);
   await look("create");
   await page.fillForm({ config });
@@ -167,7 +149,7 @@ test("a failed task is a problem, and shows its cause without secrets", async ()
 test("a config with hidden values is not sent back, and a name is not taken twice", () => {
   assertRefused(tryTo(["create", "-", "--name", "copy"], JSON.stringify(described("broken"))), /hidden values.*"kennwort"/);
   assertRefused(tryTo(["create", "-"], JSON.stringify({ name: "broken", ...SINK })), /exists already/);
-  assertRefused(tryTo(["create", "-", "--json"], JSON.stringify({ name: "copy", ...SINK, "config.action.reload": "hush" })), /Invalid value \[hidden\]/);
+  assertRefused(tryTo(["create", "-", "--json"], JSON.stringify({ name: "copy", ...SINK, "tasks.max.enforce": "hush" })), /Invalid value \[hidden\]/);
   assertRefused(tryTo(["delete", "broken"]), /--yes/);
   assertRefused(tryTo(["pause", "copy"]), /no connector "copy"/);
 });
@@ -190,9 +172,10 @@ test("a restart brings a task back once the cause is gone", async () => {
 });
 
 test("connectors with odd names can be managed", async () => {
-  for (const name of ["a b+c?d#e;ü😀<i>", ".", "..", "{x}", "-x"]) {
+  for (const name of ["a b+c?d#e&ü😀<i>", ".", "..", "-x"]) {
     connectors(["create", "-"], JSON.stringify({ name, config: SINK, initial_state: "STOPPED" }));
     await until(() => described(name).state === "STOPPED");
+    assertRefused(tryTo(["restart", "--", name]), /is stopped; resume it/);
     for (const [verb, state] of [["resume", "RUNNING"], ["pause", "PAUSED"]]) {
       connectors([verb, "--", name]);
       await untilTasks(name, state);
@@ -208,8 +191,8 @@ test("connectors with odd names can be managed", async () => {
 });
 
 test("a name that the worker takes in no URL is not created, but shown if it exists", async () => {
-  for (const name of ["a/b", "50%", "a\\b"]) {
-    assertRefused(tryTo(["create", "-"], JSON.stringify({ name, config: SINK })), /refuses URLs with this name/);
+  for (const name of ["a/b", "50%", "a\\b", "a;b", "{x}"]) {
+    assertRefused(tryTo(["create", "-"], JSON.stringify({ name, config: SINK })), /cannot manage a connector with any of/);
   }
   const body = JSON.stringify({ name: "a/50%", config: SINK, initial_state: "STOPPED" });
   await fetch(`${url}/connectors`, { method: "POST", headers: { "content-type": "application/json" }, body });
@@ -232,7 +215,7 @@ test("a worker of another cluster is not used by accident", async () => {
   }
   const foreign = attempt(["connectors", "describe", "orders-sink", "--json"], { env: { ...env, OTTLA_BOOTSTRAP_SERVER: other.address } });
   assert.equal(JSON.parse(foreign.stdout).lag, null);
-  assert.match(foreign.stderr, /the lag is unknown: the worker belongs to cluster/);
+  assert.match(foreign.stderr, /the lag is unknown, and so is whether all workers are alive: the worker belongs to cluster/);
   const open = (await startConsole("-b", other.address, "--connect", url)).console;
   for (const path of ["/", "/connectors", "/connectors/lines"]) {
     await until(async () => (await request(open + path)).text.includes("belongs to another cluster"));
@@ -265,6 +248,7 @@ test("seeing and changing take rights on the cluster, and a console that allows 
   ["Describe", "DescribeConfigs"].forEach(allow);
   // She may not see the group, and no parameter names another worker.
   await until(async () => (await send(alice, `/connectors/orders-sink?connect=${other.address}&url=${other.address}`)).includes("The lag is unknown"));
+  assert.match(await send(alice, "/connectors/lines"), /unknown whether all workers are alive/);
   await changeAll(alice, token, /takes Alter on the cluster/);
 
   allow("Alter");

@@ -6,6 +6,7 @@
 
 mod acls;
 mod configs;
+mod connect_groups;
 mod group_coordinator;
 mod group_description;
 mod groups;
@@ -36,6 +37,7 @@ use crate::cluster::Cluster;
 pub use configs::{
     ConfigChange, ConfigEntry, ConfigOperation, ConfigResource, ConfigResourceType, ConfigSource,
 };
+pub use connect_groups::{ConnectJob, ConnectWorker};
 pub use group_coordinator::{
     CommittedOffset, GroupCoordinator, GroupSummary, ListedGroup, ShareOffset,
 };

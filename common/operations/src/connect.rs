@@ -1,5 +1,6 @@
 //! A client of Kafka Connect's REST API. What it returns has no secrets: configs, stack traces and
-//! the worker's errors pass through `secrets` first. [`sink_lags`] asks the brokers for the lag.
+//! the worker's errors pass through `secrets` first. [`sink_lags`] asks the brokers for the lag,
+//! and [`check_workers`] for the workers that are alive.
 
 mod connector;
 mod definition;
@@ -9,11 +10,13 @@ mod secrets;
 #[cfg(test)]
 mod tests;
 mod transport;
+mod workers;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use ottla_common::http::Method;
 use ottla_common::http_client::encode_segment;
 use ottla_common::tls::ConnectorOptions;
@@ -30,13 +33,18 @@ pub use error::ConnectError;
 pub use lag::{SinkLag, sink_lags};
 pub use secrets::HIDDEN;
 use secrets::Secrets;
-use transport::Transport;
+use transport::{NOT_FORWARDED, Transport};
+pub use workers::check_workers;
 
 type Config = BTreeMap<String, String>;
 
 /// A request for one connector waits in the worker's queue, which stands still while the worker
 /// waits for the brokers or for a connector. The list does not, so it is read after this time.
 const QUEUE_WAIT: Duration = Duration::from_secs(2);
+
+/// Workers put a name into the URLs of their requests to each other as it is. With one of these
+/// characters, such a request fails, or reaches another connector: `a;b` becomes `a`.
+const UNSAFE_IN_NAMES: [char; 6] = ['/', '\\', '%', ';', '{', '}'];
 
 /// What a restart applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -98,18 +106,23 @@ impl ConnectClient {
         self.get("/connectors").await
     }
 
-    /// All connectors, sorted by name.
-    pub async fn connectors(&self) -> Result<Vec<Connector>, ConnectError> {
+    async fn all(&self) -> Result<BTreeMap<String, Expanded>, ConnectError> {
         let mut found: BTreeMap<String, Expanded> =
             self.get("/connectors?expand=status&expand=info").await?;
         // That answer leaves out connectors that have no status yet.
         for name in self.names().await? {
             found.entry(name).or_default();
         }
-        Ok(found.into_iter().map(|(name, expanded)| Connector::new(name, expanded)).collect())
+        Ok(found)
     }
 
-    async fn expanded(&self, name: &str) -> Result<Expanded, ConnectError> {
+    /// All connectors, sorted by name.
+    pub async fn connectors(&self) -> Result<Vec<Connector>, ConnectError> {
+        let all = self.all().await?.into_iter();
+        Ok(all.map(|(name, expanded)| Connector::new(name, expanded)).collect())
+    }
+
+    async fn by_name(&self, name: &str) -> Result<Expanded, ConnectError> {
         // The path without a name is that of the list.
         if name.is_empty() {
             return Err(ConnectError::UnknownConnector(String::new()));
@@ -129,48 +142,53 @@ impl ConnectClient {
         Ok(Expanded { info, status })
     }
 
-    pub async fn connector(&self, name: &str) -> Result<Connector, ConnectError> {
-        match timeout(QUEUE_WAIT, self.expanded(name)).await {
+    async fn one(&self, name: &str) -> Result<Expanded, ConnectError> {
+        match timeout(QUEUE_WAIT, self.by_name(name)).await {
             Err(_) | Ok(Err(ConnectError::NameNotAddressable)) => {
-                let found = self.connectors().await?.into_iter().find(|it| it.name == name);
+                let found = self.all().await?.remove(name);
                 found.ok_or_else(|| ConnectError::UnknownConnector(name.to_owned()))
             }
-            Ok(expanded) => Ok(Connector::new(name.to_owned(), expanded?)),
+            Ok(expanded) => expanded,
         }
     }
 
-    /// Fails if the name is taken, or if the worker could never be asked to delete it.
+    pub async fn connector(&self, name: &str) -> Result<Connector, ConnectError> {
+        Ok(Connector::new(name.to_owned(), self.one(name).await?))
+    }
+
+    /// Fails if the name is taken. The secrets are sent only once a worker has answered.
     pub async fn create(&self, definition: &ConnectorDefinition) -> Result<(), ConnectError> {
         let name = definition.name();
-        match self.expanded(name).await {
-            Ok(_) => return Err(ConnectError::Exists(name.to_owned())),
-            Err(ConnectError::UnknownConnector(_)) => {}
-            Err(error) => return Err(error),
+        if self.names().await?.iter().any(|it| it == name) {
+            return Err(ConnectError::Exists(name.to_owned()));
         }
         let mut body = json!({ "name": name, "config": definition.config });
         if let (Some(body), Some(state)) = (body.as_object_mut(), definition.initial_state()) {
             body.insert("initial_state".to_owned(), state.into());
         }
         let secrets = Secrets::of(&definition.config);
-        match self.transport.send(Method::POST, "/connectors", Some(body), &secrets).await {
-            // With braces in the name, a worker creates the connector and then fails to answer.
-            Err(error @ ConnectError::Refused { status: 500, .. }) => {
-                let exists = self.names().await.is_ok_and(|all| all.iter().any(|it| it == name));
-                if exists { Ok(()) } else { Err(error) }
-            }
-            sent => sent.map(drop),
-        }
+        self.transport.send(Method::POST, "/connectors", Some(body), &secrets).await.map(drop)
     }
 
     /// Reads the config first, to know which secrets an error may repeat.
-    async fn change(
+    async fn change(&self, method: Method, name: &str, rest: &str) -> Result<Bytes, ConnectError> {
+        self.change_found(&self.one(name).await?, method, name, rest).await
+    }
+
+    async fn change_found(
         &self,
+        found: &Expanded,
         method: Method,
         name: &str,
         rest: &str,
-    ) -> Result<bytes::Bytes, ConnectError> {
-        let secrets = self.expanded(name).await?.secrets().unwrap_or_default();
-        Ok(self.transport.send(method, &path(name, rest), None, &secrets).await?.body)
+    ) -> Result<Bytes, ConnectError> {
+        let mut path = path(name, rest);
+        if name.contains(UNSAFE_IN_NAMES) {
+            path.push(if rest.contains('?') { '&' } else { '?' });
+            path.push_str(NOT_FORWARDED);
+        }
+        let secrets = found.secrets().unwrap_or_default();
+        Ok(self.transport.send(method, &path, None, &secrets).await?.body)
     }
 
     /// Like the other changes, it returns when the worker has accepted it. The tasks follow.
@@ -184,13 +202,22 @@ impl ConnectClient {
 
     /// Returns whether there was anything to restart.
     pub async fn restart(&self, name: &str, scope: RestartScope) -> Result<bool, ConnectError> {
+        let found = self.one(name).await?;
+        if found.is_stopped() {
+            return Err(ConnectError::Stopped(name.to_owned()));
+        }
         if let RestartScope::Task(id) = scope {
-            self.change(Method::POST, name, &format!("/tasks/{id}/restart")).await?;
-            return Ok(true);
+            let rest = format!("/tasks/{id}/restart");
+            return match self.change_found(&found, Method::POST, name, &rest).await {
+                Err(ConnectError::Refused { status: 409, .. }) => {
+                    Err(ConnectError::TaskWithoutWorker(id))
+                }
+                sent => sent.map(|_| true),
+            };
         }
         let rest =
             format!("/restart?includeTasks=true&onlyFailed={}", scope == RestartScope::Failed);
-        let body = self.change(Method::POST, name, &rest).await?;
+        let body = self.change_found(&found, Method::POST, name, &rest).await?;
         if body.is_empty() {
             return Err(ConnectError::TasksNotRestarted);
         }

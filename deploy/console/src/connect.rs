@@ -1,13 +1,16 @@
 //! Kafka Connect as one user may see it. A worker knows nothing of the cluster's ACLs, so the
 //! console asks the brokers for the user's rights on the cluster before it asks the worker.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ottla_client::admin::Admin;
 use ottla_common::acl::AclOperation;
 use ottla_common::tasks;
-use ottla_operations::connect::{ConnectClient, ConnectError, Connector, SinkLag, sink_lags};
+use ottla_operations::connect::{
+    ConnectClient, ConnectError, Connector, SinkLag, check_workers, sink_lags,
+};
 use ottla_protocol::messages::describe_cluster::DescribeClusterRequest;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
@@ -16,7 +19,7 @@ use crate::failure::{Failure, FailureKind, Outcome};
 use crate::limits::POLL_PAUSE_FACTOR;
 
 /// Failed tasks must show while the brokers are slow.
-pub(crate) const LAG_TIMEOUT: Duration = Duration::from_secs(5);
+const BROKERS_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a snapshot waits for the worker. A later answer goes into a later snapshot.
 const ANSWER_WAIT: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
@@ -30,6 +33,8 @@ pub(crate) enum ConnectAccess {
 pub(crate) struct ConnectorRow {
     pub connector: Connector,
     pub lag: Option<SinkLag>,
+    /// For how long the connector or one of its tasks is known to have had no worker.
+    pub without_worker: Duration,
 }
 
 /// The connectors, sorted by name, or why they are unknown.
@@ -82,10 +87,19 @@ pub(crate) async fn authorize(
 
 async fn read(admin: Admin, client: ConnectClient) -> Outcome<Vec<ConnectorRow>> {
     authorize(&admin, &client, ConnectAccess::See).await?;
-    let connectors = client.connectors().await?;
-    let lags = sink_lags(&admin, &connectors, LAG_TIMEOUT).await;
-    let rows = connectors.into_iter().zip(lags);
-    Ok(rows.map(|(connector, lag)| ConnectorRow { connector, lag }).collect())
+    Ok(rows_of(&admin, &client, client.connectors().await?).await)
+}
+
+/// Adds what the brokers know.
+pub(crate) async fn rows_of(
+    admin: &Admin,
+    client: &ConnectClient,
+    mut connectors: Vec<Connector>,
+) -> Vec<ConnectorRow> {
+    check_workers(admin, client, &mut connectors, BROKERS_TIMEOUT).await;
+    let lags = sink_lags(admin, &connectors, BROKERS_TIMEOUT).await;
+    let row = |(connector, lag)| ConnectorRow { connector, lag, without_worker: Duration::ZERO };
+    connectors.into_iter().zip(lags).map(row).collect()
 }
 
 /// Reads the connectors beside the snapshots, so that a worker that hangs delays none for long.
@@ -94,13 +108,15 @@ pub(crate) struct ConnectPoller {
     /// `None` until the first reading has ended. With a silent worker it ends by a timeout.
     latest: Option<ConnectView>,
     /// Also returns when the next reading is due.
-    reading: Option<JoinHandle<(ConnectView, Instant)>>,
+    reading: Option<JoinHandle<(Outcome<Vec<ConnectorRow>>, Instant)>>,
     due: Instant,
+    without_worker_since: BTreeMap<String, Instant>,
 }
 
 impl ConnectPoller {
     pub(crate) fn new(client: ConnectClient) -> Self {
-        Self { client, latest: None, reading: None, due: Instant::now() }
+        let without_worker_since = BTreeMap::new();
+        Self { client, latest: None, reading: None, due: Instant::now(), without_worker_since }
     }
 
     pub(crate) async fn poll(&mut self, admin: &Admin) -> Option<ConnectView> {
@@ -110,7 +126,7 @@ impl ConnectPoller {
             self.reading = Some(tasks::spawn(async move {
                 let (began, rows) = (Instant::now(), reading.await);
                 let took = if rows.is_ok() { began.elapsed() } else { Duration::ZERO };
-                (Arc::new(rows), began + (took * POLL_PAUSE_FACTOR).min(PAUSE_MAX))
+                (rows, began + (took * POLL_PAUSE_FACTOR).min(PAUSE_MAX))
             }));
         }
         self.latest_within(if is_due { ANSWER_WAIT } else { Duration::ZERO }).await
@@ -121,12 +137,24 @@ impl ConnectPoller {
             && let Ok(ended) = timeout(wait, reading).await
         {
             self.reading = None;
-            let (view, due) = ended.unwrap_or_else(|error| {
-                (Arc::new(Err(Failure::unavailable(&error.to_string()))), Instant::now())
+            let (mut rows, due) = ended.unwrap_or_else(|error| {
+                (Err(Failure::unavailable(&error.to_string())), Instant::now())
             });
-            (self.latest, self.due) = (Some(view), due);
+            if let Ok(rows) = &mut rows {
+                self.time_lack_of_workers(rows);
+            }
+            (self.latest, self.due) = (Some(Arc::new(rows)), due);
         }
         self.latest.clone()
+    }
+
+    fn time_lack_of_workers(&mut self, rows: &mut [ConnectorRow]) {
+        let before = std::mem::take(&mut self.without_worker_since);
+        for row in rows.iter_mut().filter(|row| row.connector.lacks_worker()) {
+            let since = before.get(&row.connector.name).copied().unwrap_or_else(Instant::now);
+            row.without_worker = since.elapsed();
+            self.without_worker_since.insert(row.connector.name.clone(), since);
+        }
     }
 }
 
@@ -145,7 +173,7 @@ mod tests {
         let client = ConnectClient::new("http://127.0.0.1:8083", &login, tls).unwrap();
         let mut poller = ConnectPoller::new(client);
         let (end, ended) = oneshot::channel::<Outcome<Vec<ConnectorRow>>>();
-        let reading = async move { (Arc::new(ended.await.unwrap()), Instant::now()) };
+        let reading = async move { (ended.await.unwrap(), Instant::now()) };
         poller.reading = Some(tasks::spawn(reading));
         assert!(poller.latest_within(Duration::ZERO).await.is_none());
         assert!(end.send(Err(Failure::unavailable("no answer in time"))).is_ok());

@@ -3,13 +3,15 @@
 //! A snapshot gives suspects. Some are problems for certain, such as a broker that is down. For the
 //! others `why` decides, and for all it names the cause.
 
+use std::time::Duration;
+
 use ottla_common::mirror::comparison::MirrorVerdict;
 use ottla_common::mirror::status::LinkStatus;
 use ottla_operations::connect::Connector;
 use ottla_operations::mirror::{LinkComparison, Phase, Progress};
 use ottla_operations::why::{Answer, Subject, Verdict};
 
-use crate::connect::ConnectView;
+use crate::connect::{ConnectView, ConnectorRow};
 use crate::failure::FailureKind;
 use crate::links;
 use crate::snapshot::{GroupRow, Snapshot, TopicRow};
@@ -23,6 +25,8 @@ const CERTAIN_AFTER_MS: i64 = 60_000;
 /// With more topics in trouble the overview speaks of the cluster.
 const TOPICS_NAMED_MAX: usize = 3;
 const CONNECTORS_NAMED_MAX: usize = 3;
+/// Longer than a new connector waits for a worker, or one that is moved to another.
+const WITHOUT_WORKER_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Clone)]
 pub(crate) struct Problem {
@@ -127,12 +131,23 @@ fn of_connect(view: &ConnectView) -> Vec<Problem> {
         Err(failure) if failure.kind == FailureKind::Denied => return Vec::new(),
         Err(failure) => return vec![problem("Connect unavailable", failure.message.clone(), all)],
     };
+    let mut found = Vec::new();
+    let idle: Vec<&ConnectorRow> =
+        rows.iter().filter(|row| row.without_worker >= WITHOUT_WORKER_MAX).collect();
+    if let Some(ConnectorRow { connector, .. }) = idle.first() {
+        let (subject, page) = match idle.len() {
+            1 => (format!("Connector {} waits", connector.name), links::connector(&connector.name)),
+            count => (format!("{} wait", count_of(count, "connector")), all.clone()),
+        };
+        found.push(problem("No worker", format!("{subject} for a worker of Connect."), page));
+    }
     let connectors = rows.iter().map(|row| &row.connector);
     let failed: Vec<&Connector> = connectors.filter(|it| it.first_failure().is_some()).collect();
     if failed.len() > CONNECTORS_NAMED_MAX {
         let connectors = count_of(failed.len(), "connector");
         let sentence = format!("{connectors} have failed, or have failed tasks.");
-        return vec![problem("Connectors failed", sentence, all)];
+        found.push(problem("Connectors failed", sentence, all));
+        return found;
     }
     let of_connector = |connector: &Connector| {
         let (name, tasks) = (&connector.name, count_of(connector.failed_tasks(), "failed task"));
@@ -140,11 +155,12 @@ fn of_connect(view: &ConnectView) -> Vec<Problem> {
             true => ("Connector failed", "failed"),
             false => ("Task failed", tasks.as_str()),
         };
-        let error = connector.first_failure().and_then(|run| run.error.as_deref());
-        let sentence = format!("Connector {name} has {state}. {}", error.unwrap_or_default());
+        let error = connector.error().unwrap_or_default();
+        let sentence = format!("Connector {name} has {state}. {error}");
         problem(title, sentence.trim_end().to_owned(), links::connector(name))
     };
-    failed.into_iter().map(of_connector).collect()
+    found.extend(failed.into_iter().map(of_connector));
+    found
 }
 
 fn of_group(group: &GroupRow, snapshot: &Snapshot) -> Option<Problem> {

@@ -12,6 +12,7 @@ const TRACE_CHARACTERS_MAX: usize = 32_000;
 const ERROR_CHARACTERS_MAX: usize = 300;
 
 const UNASSIGNED: &str = "UNASSIGNED";
+const UNKNOWN: &str = "UNKNOWN";
 
 /// What the worker says about one connector. It has the secrets.
 #[derive(Default, Deserialize)]
@@ -53,6 +54,8 @@ pub struct Connector {
     pub tasks: Vec<ConnectorTask>,
     /// With [`super::HIDDEN`] in place of what may be secret.
     pub config: BTreeMap<String, String>,
+    /// Why it is unknown whether the workers that are said to run it are alive.
+    pub doubt: Option<String>,
     pub(super) subscription: Result<Subscription, &'static str>,
 }
 
@@ -68,7 +71,7 @@ pub struct RunState {
     /// Connect's word, such as `RUNNING`, or `UNKNOWN` if the worker has no status.
     pub state: String,
     pub worker: Option<String>,
-    /// The innermost cause in `trace`.
+    /// The innermost cause in `trace`, or why it has no worker.
     pub error: Option<String>,
     pub trace: Option<String>,
 }
@@ -77,6 +80,10 @@ impl Expanded {
     fn config(&self) -> Option<Config> {
         let entries = self.info.as_ref()?.config.iter();
         Some(entries.map(|(key, value)| (key.clone(), value.clone().unwrap_or_default())).collect())
+    }
+
+    pub(super) fn is_stopped(&self) -> bool {
+        self.status.as_ref().is_some_and(|status| status.connector.state == "STOPPED")
     }
 
     pub(super) fn secrets(&self) -> Option<Secrets> {
@@ -102,6 +109,20 @@ impl RunState {
         Self { state: answer.state, worker: answer.worker_id, error, trace }
     }
 
+    /// Of a connector or task whose last worker has left the group.
+    pub(super) fn abandoned(worker: Option<String>) -> Self {
+        let error = format!(
+            "worker {} has left; Connect assigns its work again after \
+             scheduled.rebalance.max.delay.ms",
+            worker.as_deref().unwrap_or("?")
+        );
+        Self { state: UNASSIGNED.to_owned(), worker: None, error: Some(error), trace: None }
+    }
+
+    pub(super) fn seems_to_work(&self) -> bool {
+        self.is_running() || self.state == "RESTARTING"
+    }
+
     pub fn has_failed(&self) -> bool {
         self.state == "FAILED"
     }
@@ -116,7 +137,7 @@ impl Connector {
         let config = expanded.config();
         let kind = expanded.info.and_then(|info| info.kind).filter(|kind| kind != "unknown");
         let mut run =
-            RunState { state: "UNKNOWN".to_owned(), worker: None, error: None, trace: None };
+            RunState { state: UNKNOWN.to_owned(), worker: None, error: None, trace: None };
         let mut tasks = Vec::new();
         if let Some(status) = expanded.status {
             run = RunState::new(status.connector, config.as_ref());
@@ -128,7 +149,7 @@ impl Connector {
         tasks.sort_by_key(|task| task.id);
         let config = config.unwrap_or_default();
         let subscription = Subscription::of(&name, &config);
-        Self { name, kind, run, tasks, config: shown_config(&config), subscription }
+        Self { name, kind, run, tasks, config: shown_config(&config), doubt: None, subscription }
     }
 
     pub fn is_sink(&self) -> bool {
@@ -159,11 +180,26 @@ impl Connector {
         }
     }
 
+    /// Its own state, and then those of its tasks.
+    fn runs(&self) -> impl Iterator<Item = &RunState> {
+        [&self.run].into_iter().chain(self.tasks.iter().map(|task| &task.run))
+    }
+
     /// The connector itself if it has failed, or else the first task that has. A connector stays
     /// `RUNNING` when all its tasks have failed.
     pub fn first_failure(&self) -> Option<&RunState> {
-        let tasks = self.tasks.iter().map(|task| &task.run);
-        [&self.run].into_iter().chain(tasks).find(|run| run.has_failed())
+        self.runs().find(|run| run.has_failed())
+    }
+
+    /// Whether no worker is known to have the connector, or one of its tasks.
+    pub fn lacks_worker(&self) -> bool {
+        self.runs().any(|run| run.state == UNASSIGNED || run.state == UNKNOWN)
+    }
+
+    /// The cause of the first failure, or else why something has no worker.
+    pub fn error(&self) -> Option<&str> {
+        let run = self.first_failure().or_else(|| self.runs().find(|run| run.error.is_some()));
+        run?.error.as_deref()
     }
 }
 

@@ -6,11 +6,13 @@ use std::collections::BTreeMap;
 use ottla_common::config::Settings;
 use serde_json::{Map, Value};
 
-use super::Config;
 use super::secrets::{HIDDEN, shown_config};
+use super::{Config, UNSAFE_IN_NAMES};
 
 /// A worker stores a config as one record.
 const TEXT_BYTES_MAX: usize = 1 << 20;
+
+const INITIAL_STATE: &str = "initial_state";
 
 /// What the worker and `ottla connectors describe --json` print beside the name and the config.
 const REPORTED_FIELDS: [&str; 9] =
@@ -38,6 +40,7 @@ impl ConnectorDefinition {
         // As the worker does.
         let name = name.unwrap_or(definition.name()).trim_matches(|c| c <= ' ').to_owned();
         definition.config.insert("name".to_owned(), name);
+        definition.take_initial_state().map_err(in_origin)?;
         definition.check().map_err(in_origin)?;
         Ok(definition)
     }
@@ -45,6 +48,9 @@ impl ConnectorDefinition {
     fn of_properties(origin: &str, text: &str) -> Result<Self, String> {
         let mut settings = Settings::new();
         settings.add_properties(origin, text).map_err(|error| error.to_string())?;
+        if settings.get("config").is_some_and(|it| it.value.is_empty()) {
+            return Err(format!("{origin}: this looks like YAML; write it as JSON or properties"));
+        }
         match settings.get("connector.class") {
             Some(class) if class.value.starts_with(['"', '\'']) => {
                 let place = &class.place;
@@ -74,30 +80,35 @@ impl ConnectorDefinition {
         let mut config = flat(inner, text)?;
         fields.retain(|key, _| key != "config" && !REPORTED_FIELDS.contains(&key.as_str()));
         let mut outer = flat(&fields, text)?;
-        if let Some(name) = outer.remove("name")
-            && config.insert("name".to_owned(), name.clone()).is_some_and(|inner| inner != name)
-        {
-            return Err("the name in \"config\" differs from the one beside it".to_owned());
-        }
-        let initial_state = outer.remove("initial_state").map(|it| it.trim().to_uppercase());
-        if initial_state
-            .as_deref()
-            .is_some_and(|it| !["RUNNING", "PAUSED", "STOPPED"].contains(&it))
-        {
-            return Err("initial_state: expected RUNNING, PAUSED or STOPPED".to_owned());
+        for key in ["name", INITIAL_STATE] {
+            if let Some(value) = outer.remove(key)
+                && config.insert(key.to_owned(), value.clone()).is_some_and(|inner| inner != value)
+            {
+                return Err(format!("the {key} in \"config\" differs from the one beside it"));
+            }
         }
         match outer.keys().next() {
             Some(key) => Err(format!("{key:?} stands beside \"config\"; move it inside")),
-            None => Ok(Self { config, initial_state, warnings: Vec::new() }),
+            None => Ok(Self { config, initial_state: None, warnings: Vec::new() }),
+        }
+    }
+
+    /// Within the config a worker would ignore it, and start the connector.
+    fn take_initial_state(&mut self) -> Result<(), String> {
+        self.initial_state = self.config.remove(INITIAL_STATE).map(|it| it.trim().to_uppercase());
+        match self.initial_state() {
+            None | Some("RUNNING" | "PAUSED" | "STOPPED") => Ok(()),
+            Some(_) => Err(format!("{INITIAL_STATE}: expected RUNNING, PAUSED or STOPPED")),
         }
     }
 
     fn check(&self) -> Result<(), String> {
-        // Other tools hide secrets behind asterisks.
-        let is_masked = |value: &str| {
-            value.contains(HIDDEN) || (value.len() >= 4 && value.chars().all(|c| c == '*'))
+        // Other tools hide secrets behind asterisks. MaskField is told to write them.
+        let is_masked = |key: &str, value: &str| {
+            let is_stars = value.len() >= 4 && value.chars().all(|c| c == '*');
+            value.contains(HIDDEN) || (is_stars && !key.ends_with(".replacement"))
         };
-        let masked = self.config.iter().filter(|(_, value)| is_masked(value));
+        let masked = self.config.iter().filter(|(key, value)| is_masked(key, value));
         let masked: Vec<String> = masked.map(|(key, _)| format!("{key:?}")).collect();
         if !masked.is_empty() {
             let keys = masked.join(", ");
@@ -114,6 +125,12 @@ impl ConnectorDefinition {
             "" => Err("the connector has no name; add the key \"name\"".to_owned()),
             name if name.contains(char::is_control) => {
                 Err("the connector's name has a control character".to_owned())
+            }
+            name if name.contains(UNSAFE_IN_NAMES) => {
+                let unsafe_ones = UNSAFE_IN_NAMES.map(String::from).join(" ");
+                Err(format!(
+                    "Connect cannot manage a connector with any of {unsafe_ones} in its name"
+                ))
             }
             _ => Ok(()),
         }
@@ -179,11 +196,31 @@ mod tests {
     }
 
     #[test]
+    fn the_initial_state_counts_in_every_form() {
+        for text in [
+            r#"{"name": "a", "initial_state": "paused", "config": {"connector.class": "C"}}"#,
+            r#"{"name": "a", "config": {"initial_state": "PAUSED", "connector.class": "C"}}"#,
+            r#"{"name": "a", "initial_state": "PAUSED", "connector.class": "C"}"#,
+            "name=a\nconnector.class=C\ninitial_state=Paused ",
+        ] {
+            let definition = parse(text).unwrap();
+            assert_eq!((definition.initial_state(), definition.config.len()), (Some("PAUSED"), 2));
+        }
+    }
+
+    #[test]
+    fn a_transform_may_mask_a_field_with_asterisks() {
+        parse("name=a\nconnector.class=C\ntransforms.mask.replacement=****").unwrap();
+    }
+
+    #[test]
     fn a_mistake_is_named_without_its_value() {
         for (text, cause) in [
             ("", "connector.class is missing"),
             ("connector.class=hush", "has no name"),
             (r#"{"a": "hush" "b": 1}"#, "line 1 column 14"),
+            ("name=hush;b\nconnector.class=C", "any of / \\ % ; { } in its name"),
+            ("name: a\nconfig:\n  connector.class: hush", "looks like YAML"),
             ("// hush\n{}", "takes no comment"),
             ("name=a\nconnector.class=\"hush\"", "line 2: in properties, quotes"),
             (r#"["hush"]"#, "not a list"),

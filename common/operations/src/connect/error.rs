@@ -8,8 +8,9 @@ pub enum ConnectError {
          a password"
     )]
     InvalidUrl,
-    #[error("cannot reach the Connect worker at {url}: {reason}")]
-    Unreachable { url: String, reason: String },
+    /// Has each worker's URL with the reason.
+    #[error("cannot reach the Connect worker at {0}")]
+    Unreachable(String),
     #[error(
         "the Connect worker at {url} may or may not have made the change: {reason}; look at the \
          connector before you try again"
@@ -17,7 +18,14 @@ pub enum ConnectError {
     OutcomeUnknown { url: String, reason: String },
     #[error("{url} does not answer like a Connect worker")]
     NoWorker { url: String },
-    #[error("{message}{}", advice(*.status))]
+    #[error(
+        "the Connect worker at {url} asks for a login; set \
+         connect.basic.auth.user.info=USER:PASSWORD in the client properties"
+    )]
+    LoginMissing { url: String },
+    #[error("the Connect worker at {url} has refused the user, the password or the token")]
+    LoginRefused { url: String },
+    #[error("{message}")]
     Refused { status: u16, message: String },
     #[error("there is no connector {0:?}")]
     UnknownConnector(String),
@@ -29,6 +37,15 @@ pub enum ConnectError {
     )]
     NameNotAddressable,
     #[error(
+        "this worker would have to pass the change on, and with such a name it could hit another \
+         connector; name only the leading worker, or for one task the worker that runs it"
+    )]
+    NameNotForwardable,
+    #[error("connector {0:?} is stopped; resume it instead")]
+    Stopped(String),
+    #[error("task {0} has no worker at the moment, or the workers are rebalancing")]
+    TaskWithoutWorker(u32),
+    #[error(
         "the worker has restarted the connector but no task, as those before Connect 3.0 do; \
          restart each task by its number"
     )]
@@ -38,12 +55,5 @@ pub enum ConnectError {
 impl ConnectError {
     pub fn is_not_found(&self) -> bool {
         matches!(self, Self::UnknownConnector(_) | Self::Refused { status: 404, .. })
-    }
-}
-
-fn advice(status: u16) -> &'static str {
-    match status {
-        401 => " (log in with connect.basic.auth.user.info=USER:PASSWORD in the client properties)",
-        _ => "",
     }
 }

@@ -104,6 +104,9 @@ async fn sink_lag(admin: &Admin, connector: &Connector, deadline: Instant) -> Op
         Err(_) => return Some(lag),
     };
     lag.total = match unread.iter().find(|(_, unread)| unread.is_none()) {
+        Some((name, _)) if !subscription.starts_at_earliest => Err(format!(
+            "the offsets of {name} are unknown; with its auto.offset.reset, it has to commit first"
+        )),
         Some((name, _)) => Err(format!("the offsets of {name} are unknown")),
         None if unread.is_empty() && !members.is_empty() => Err("it reads no partition".to_owned()),
         None if unread.is_empty() => Err("its group has neither members nor offsets".to_owned()),

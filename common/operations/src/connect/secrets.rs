@@ -15,16 +15,18 @@ pub const HIDDEN: &str = "[hidden]";
 const SECRET_WORDS: &str = "pass pwd secret token credential jaas auth private signature";
 
 /// The last words of keys whose values are shown.
-const HARMLESS_WORDS: &str = "blacklist bucket bytes class collection column columns converter \
-    count database dataset db dbname dialect dir enable enabled encoding exclude factor field \
-    fields file format host hostname hosts include index interval level list locale location max \
-    mechanism method min mode ms name namespace partitions pattern policy port predicate \
-    predicates prefix project protocol records regex region renames replacement reset retries \
-    rows schema seconds servers size strategy table tables timeout timezone tolerance topic topics \
-    transforms type user username version whitelist";
+const HARMLESS_WORDS: &str = "acks alias blacklist boundary bucket bytes class collection column \
+    columns compatibility converter count database dataset db dbname dialect dir enable enabled \
+    encoding exclude extractor factor field fields file format groups host hostname hosts include \
+    index interval keyspace level list locale location max mechanism method min mode ms name \
+    names namespace partitions pattern policy port predicate predicates prefix project protocol \
+    records regex region reload renames replacement reset retries rows schema seconds separator \
+    servers size sslmode strategy support table tables time timeout timezone tolerance topic \
+    topics transforms type types user username version whitelist";
 
-/// An ID of another kind may be half of a login.
-const HARMLESS_IDS: [&str; 3] = ["group.id", "client.id", "server.id"];
+/// Keys with these are harmless, although their last word is not: an ID may be half of a login.
+const HARMLESS_PARTS: [&str; 6] =
+    ["group.id", "client.id", "server.id", "behavior.on.", "numeric.mapping", "topic2table.map"];
 
 /// The last words of keys whose values are shown as far as they name a server.
 const ADDRESS_WORDS: &str = "address addresses endpoint endpoints uri uris url urls";
@@ -36,7 +38,8 @@ const HARMLESS_DIGITS_MAX: usize = 3;
 const REPEATED_BYTES_MIN: usize = 6;
 
 fn has_secret_word(key: &str) -> bool {
-    let key = key.to_ascii_lowercase();
+    // An author is none, but an authorization is.
+    let key = key.to_ascii_lowercase().replace("authori", "auth").replace("author", "");
     SECRET_WORDS.split(' ').any(|word| key.contains(word))
 }
 
@@ -71,17 +74,36 @@ fn shown_value(key: &str, value: &str) -> String {
     }
     let last = key.rsplit(['.', '_', '-']).next().unwrap_or_default().to_ascii_lowercase();
     let is_among = |words: &str| words.split(' ').any(|word| word == last);
-    let is_harmless = is_among(HARMLESS_WORDS) || HARMLESS_IDS.iter().any(|it| key.ends_with(it));
+    let has_part = |part: &str| key.ends_with(part) || (part.ends_with('.') && key.contains(part));
+    let is_harmless = is_among(HARMLESS_WORDS) || HARMLESS_PARTS.into_iter().any(has_part);
+    let is_address = is_among(ADDRESS_WORDS) || key.ends_with("connection.string");
     let is_url = plain.contains("://") || plain.starts_with("jdbc:");
     let is_small = plain.len() <= HARMLESS_DIGITS_MAX && plain.parse::<i16>().is_ok();
     match () {
         () if has_secret_word(key) => HIDDEN.to_owned(),
-        () if is_among(ADDRESS_WORDS) || (is_harmless && is_url) => shown_address(plain),
-        () if is_small || (is_harmless && !plain.contains(['=', '@', '"', ';', '\n'])) => {
-            value.to_owned()
-        }
+        () if is_address || (is_harmless && is_url) => shown_address(plain),
+        () if is_small || (is_harmless && is_plain(plain)) => value.to_owned(),
+        () if (key == "path.format" || is_query(plain)) && !names_secret(plain) => value.to_owned(),
         () => HIDDEN.to_owned(),
     }
+}
+
+/// Whether a value is without the marks of logins, headers and nested settings.
+fn is_plain(value: &str) -> bool {
+    let mut names = value.rsplit(':').skip(1);
+    !value.contains(['=', '@', '"', ';', '\n']) && !names.any(names_secret)
+}
+
+fn names_secret(text: &str) -> bool {
+    let is_key = |part: &str| part.trim_end().to_ascii_lowercase().ends_with("key");
+    has_secret_word(text) || text.contains("://") || text.split('=').any(is_key)
+}
+
+/// The errors of a database are of no use without the words of the query.
+fn is_query(value: &str) -> bool {
+    let words: Vec<&str> = value.split_whitespace().collect();
+    words.first().is_some_and(|it| it.eq_ignore_ascii_case("select"))
+        && words.iter().any(|it| it.eq_ignore_ascii_case("from"))
 }
 
 /// Whether this is `HOST[:PORT],…`.
@@ -102,7 +124,9 @@ fn is_host_list(text: &str) -> bool {
 /// password into the rest, and the path of a web hook is its secret.
 fn shown_address(url: &str) -> String {
     let urls = url.split(',').map(str::trim);
-    if url.contains(',') && urls.clone().all(|it| it.starts_with("http") && it.contains("://")) {
+    let schemes = ["http", "PLAINTEXT", "SSL", "SASL_"];
+    let is_whole = |url: &str| schemes.iter().any(|it| url.starts_with(it)) && url.contains("://");
+    if url.contains(',') && urls.clone().all(is_whole) {
         return urls.map(shown_address).collect::<Vec<_>>().join(",");
     }
     let Some((scheme, rest)) = url.split_once("://") else {

@@ -47,9 +47,9 @@ fn client(urls: &str) -> ConnectClient {
 async fn a_change_waits_for_a_rebalance() {
     let busy = (409, r#"{"error_code": 409, "message": "Cannot complete request momentarily"}"#);
     let (url, heads) = worker(&[INFO, NO_STATUS, busy, (204, "")]).await;
-    client(&url).delete("a/b %").await.unwrap();
+    client(&url).delete("a+b ü").await.unwrap();
     let last = heads.lock().pop().unwrap();
-    assert!(last.starts_with("DELETE /connectors/a%2Fb%20%25 "), "{last}");
+    assert!(last.starts_with("DELETE /connectors/a%2Bb%20%C3%BC "), "{last}");
     assert!(last.contains("Basic bWU6cHc="), "{last}");
 }
 
@@ -97,4 +97,18 @@ async fn a_connector_is_shown_while_the_queue_of_its_worker_stands_still() {
     let all = (200, r#"{"a": {"status": {"connector": {"state": "FAILED"}, "tasks": []}}}"#);
     let (url, _) = worker(&[HANG, all, (200, r#"["a"]"#)]).await;
     assert!(client(&url).connector("a").await.unwrap().run.has_failed());
+}
+
+#[tokio::test]
+async fn a_connector_is_paused_while_the_queue_of_its_worker_stands_still() {
+    let (url, heads) = worker(&[HANG, (200, "{}"), (200, r#"["a"]"#), (202, "")]).await;
+    client(&url).pause("a").await.unwrap();
+    assert!(heads.lock().pop().unwrap().starts_with("PUT /connectors/a/pause "));
+}
+
+#[tokio::test]
+async fn each_worker_that_does_not_answer_is_named() {
+    let (first, second) = (worker(&[SILENCE]).await.0, worker(&[SILENCE]).await.0);
+    let error = client(&format!("{first},{second}")).connectors().await.unwrap_err().to_string();
+    assert!([first, second].iter().all(|url| error.contains(&format!("{url}: "))), "{error}");
 }

@@ -25,6 +25,8 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(100);
 /// While the workers rebalance. The pauses add up to about ten seconds.
 const RETRIES: usize = 12;
 const MESSAGE_CHARACTERS_MAX: usize = 1_500;
+/// At the end of a URL, it makes a worker refuse what only another one can do.
+pub(super) const NOT_FORWARDED: &str = "forward=false";
 
 #[derive(Debug)]
 pub(super) struct Transport {
@@ -76,11 +78,15 @@ impl Transport {
         secrets: &Secrets,
     ) -> Result<HttpAnswer, ConnectError> {
         let body = body.map(|body| Bytes::from(body.to_string())).unwrap_or_default();
-        let (mut backoff, mut retries, mut unreachable) = (Backoff::new(100, 1000), 0, 0);
+        let (mut backoff, mut retries) = (Backoff::new(100, 1000), 0);
+        let mut silent: Vec<(String, String)> = Vec::new();
         let mut index = self.current.load(Ordering::Relaxed);
         while let Some(worker) = self.workers.get(index) {
             let url = worker.url.clone();
             match self.exchange(worker, &method, path, &body).await {
+                Ok(answer) if is_rebalancing(&answer) && path.ends_with(NOT_FORWARDED) => {
+                    return Err(ConnectError::NameNotForwardable);
+                }
                 Ok(answer) if is_rebalancing(&answer) && retries < RETRIES => {
                     retries += 1;
                     sleep(backoff.next(fastrand::f64())).await;
@@ -90,25 +96,27 @@ impl Transport {
                     return match answer.status.is_success() {
                         true => Ok(answer),
                         false if method != Method::GET && has_given_up(&answer) => {
-                            let reason = refusal(&answer, &url, path, secrets).to_string();
+                            let reason = refusal(&answer, worker, path, secrets).to_string();
                             Err(ConnectError::OutcomeUnknown { url, reason })
                         }
-                        false => Err(refusal(&answer, &url, path, secrets)),
+                        false => Err(refusal(&answer, worker, path, secrets)),
                     };
                 }
                 Err(NoAnswer { reason, may_have_arrived: true }) if method != Method::GET => {
                     return Err(ConnectError::OutcomeUnknown { url, reason });
                 }
-                Err(_) if unreachable + 1 < self.workers.len() => {
-                    unreachable += 1;
-                    index = (index + 1) % self.workers.len();
-                }
                 Err(NoAnswer { reason, .. }) => {
-                    return Err(ConnectError::Unreachable { url, reason });
+                    silent.push((url, reason));
+                    if silent.len() == self.workers.len() {
+                        break;
+                    }
+                    index = (index + 1) % self.workers.len();
                 }
             }
         }
-        Err(ConnectError::InvalidUrl)
+        silent.sort();
+        let each: Vec<_> = silent.iter().map(|(url, reason)| format!("{url}: {reason}")).collect();
+        Err(ConnectError::Unreachable(each.join("; nor at ")))
     }
 
     async fn exchange(
@@ -153,26 +161,43 @@ fn is_rebalancing(answer: &HttpAnswer) -> bool {
 
 /// Whether a worker or a proxy has only stopped waiting. The change may still be made later.
 fn has_given_up(answer: &HttpAnswer) -> bool {
-    let words = ["Request timed out", "trying to forward", "to Kafka", "from Kafka"];
+    let words = [
+        "Request timed out",
+        "Request interrupted",
+        "trying to forward",
+        "Failed to write",
+        "to Kafka",
+        "from Kafka",
+    ];
     match answer.status.as_u16() {
         500 => message(answer).is_some_and(|text| words.into_iter().any(|it| text.contains(it))),
         status => status == 502 || status == 504,
     }
 }
 
-fn refusal(answer: &HttpAnswer, url: &str, path: &str, secrets: &Secrets) -> ConnectError {
-    let status = answer.status.as_u16();
-    let message = match message(answer) {
-        Some(message) => {
-            let message = secrets.scrub(&message);
-            let lines = message.lines().filter(|line| !line.starts_with("You can also find"));
-            let line = lines.collect::<Vec<_>>().join("; ").replace(":; ", ": ");
-            printable(&cut(&line, MESSAGE_CHARACTERS_MAX)).into_owned()
+fn refusal(answer: &HttpAnswer, worker: &Server, path: &str, secrets: &Secrets) -> ConnectError {
+    let (status, url) = (answer.status.as_u16(), worker.url.clone());
+    let shown = |message: &str| {
+        let message = secrets.scrub(message);
+        let lines = message.lines().filter(|line| !line.starts_with("You can also find"));
+        let line = lines.collect::<Vec<_>>().join("; ").replace(":; ", ": ");
+        printable(&cut(&line, MESSAGE_CHARACTERS_MAX)).into_owned()
+    };
+    let is_ambiguous = ["%25", "%2F", "%5C"].into_iter().any(|it| path.contains(it));
+    let message = match (status, message(answer)) {
+        (401, _) if matches!(worker.login, Login::None) => {
+            return ConnectError::LoginMissing { url };
         }
-        None if status == 400 && path.starts_with("/connectors/") && path.contains('%') => {
-            return ConnectError::NameNotAddressable;
+        (401, _) => return ConnectError::LoginRefused { url },
+        (_, Some(message)) => shown(&message),
+        (400, None) if is_ambiguous => return ConnectError::NameNotAddressable,
+        (_, None) => {
+            // Such as "Invalid SNI", when the worker's certificate lacks the host of the URL.
+            let reason = serde_json::from_slice(&answer.body).unwrap_or(Value::Null);
+            let reason = reason.get("message").and_then(Value::as_str);
+            let reason = reason.map(|it| format!(": {}", shown(it))).unwrap_or_default();
+            format!("{url} answers {}{reason}", answer.status)
         }
-        None => format!("{url} answers {}", answer.status),
     };
     ConnectError::Refused { status, message }
 }

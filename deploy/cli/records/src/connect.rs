@@ -64,6 +64,7 @@ impl WorkerArguments {
     /// `None` if none is named for the chosen cluster. Does not connect.
     pub fn find(&self, context: &Context) -> anyhow::Result<Option<NamedWorker>> {
         let properties = &context.properties;
+        properties.warn_of_unused_for_connect();
         let key = |name: &str| format!("{CONNECT_PREFIX}{name}");
         let setting = |name: &str| properties.get(&key(name)).filter(|it| !it.trim().is_empty());
         let url = |source: UrlSource| match source {
@@ -81,15 +82,24 @@ impl WorkerArguments {
             UrlSource::Variable => format!("${VARIABLE}"),
             UrlSource::File => properties.place(&key("url")).unwrap_or_default(),
         };
-        let login = setting("basic.auth.user.info").map(|user_info| Login::basic(&user_info));
-        let login = login.or_else(|| setting("bearer.auth.token").map(Login::Bearer));
+        let (basic, bearer) = ("basic.auth.user.info", "bearer.auth.token");
+        let refused = |reason: String| {
+            let place = properties.place(&key(basic)).unwrap_or_default();
+            Err(misuse(format!("{place}: {}: {reason}", key(basic))))
+        };
+        let login = match (setting(basic), setting(bearer)) {
+            (Some(_), Some(_)) => return refused(format!("set it or {}, not both", key(bearer))),
+            (Some(it), _) if !it.contains(':') => return refused("expected USER:PASSWORD".into()),
+            (Some(user_info), None) => Login::basic(&user_info),
+            (None, token) => token.map_or(Login::None, Login::Bearer),
+        };
         // The stores for the brokers apply unless the workers have their own.
         let has_own = properties.pairs().iter().any(|(own, _)| own.starts_with(&key("ssl.")));
         let prefix = if has_own { CONNECT_PREFIX } else { "" };
         let tls =
             SslProperties(&|key| properties.get(&format!("{prefix}{key}"))).connector_options()?;
         let urls = url(source).unwrap_or_default();
-        let client = ConnectClient::new(&urls, &login.unwrap_or_default(), tls)
+        let client = ConnectClient::new(&urls, &login, tls)
             .map_err(|error| misuse(format!("{place}: {error}")))?;
         Ok(Some(NamedWorker { client, place, is_borrowed }))
     }

@@ -36,10 +36,9 @@ pub(crate) const REGISTRY_PREFIX: &str = "schema.registry.";
 const REGISTRY_KEYS: [&str; 3] =
     ["basic.auth.credentials.source", "basic.auth.user.info", "bearer.auth.token"];
 
-/// The keys of the client of Kafka Connect.
+/// The keys of the client of Kafka Connect: these and those of TLS, each after the prefix.
 pub(crate) const CONNECT_PREFIX: &str = "connect.";
-const CONNECT_KEYS: [&str; 3] =
-    ["connect.basic.auth.user.info", "connect.bearer.auth.token", "connect.url"];
+const CONNECT_KEYS: [&str; 3] = ["basic.auth.user.info", "bearer.auth.token", "url"];
 
 /// Only librdkafka has these keys, and its files have no escapes.
 const VERBATIM_KEYS: [&str; 3] =
@@ -185,6 +184,14 @@ impl Properties {
         warn_of_keys(&keys.filter(|key| !used.contains(key)).collect::<Vec<_>>());
     }
 
+    /// The same for those with the prefix of Kafka Connect, whose client may ask no broker.
+    pub(crate) fn warn_of_unused_for_connect(&self) {
+        let known = [CONNECT_KEYS.as_slice(), &STORE_KEYS, &OTHER_KEYS].concat();
+        let is_unknown =
+            |key: &&str| key.strip_prefix(CONNECT_PREFIX).is_some_and(|it| !known.contains(&it));
+        warn_of_keys(&self.0.iter().map(|(key, _)| key).filter(is_unknown).collect::<Vec<_>>());
+    }
+
     fn unused(&self, used: &[&str]) -> Vec<&str> {
         let protocol = self.text("security.protocol", "").to_ascii_uppercase();
         let tls_keys = [STORE_KEYS.as_slice(), &OTHER_KEYS].concat();
@@ -193,11 +200,9 @@ impl Properties {
         let oidc: &[&str] = if self.has_sign_on() { &OIDC_KEYS } else { &[] };
         let known = [&CLIENT_KEYS, REGISTRY_KEYS.as_slice(), tls, sasl, oidc, used].concat();
         let keys = self.0.iter().map(|(key, _)| key);
-        let is_other =
-            |key: &str| key.starts_with(COORDINATOR_PREFIX) || key.starts_with(REGISTRY_PREFIX);
-        let is_of_connect =
-            |key: &str| CONNECT_KEYS.contains(&key) || key.starts_with("connect.ssl.");
-        keys.filter(|key| !known.contains(key) && !is_other(key) && !is_of_connect(key)).collect()
+        let others = [COORDINATOR_PREFIX, REGISTRY_PREFIX, CONNECT_PREFIX];
+        let is_other = |key: &str| others.iter().any(|prefix| key.starts_with(prefix));
+        keys.filter(|key| !known.contains(key) && !is_other(key)).collect()
     }
 
     pub fn cluster_options(&self, defaults: ClusterOptions) -> anyhow::Result<ClusterOptions> {

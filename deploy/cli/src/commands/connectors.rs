@@ -9,7 +9,7 @@ use ottla_cli_records::connect::{NamedWorker, WorkerArguments};
 use ottla_client::admin::Admin;
 use ottla_common::text::with_causes;
 use ottla_operations::connect::{
-    ConnectClient, Connector, ConnectorDefinition, RestartScope, SinkLag, sink_lags,
+    ConnectClient, Connector, ConnectorDefinition, RestartScope, SinkLag, check_workers, sink_lags,
 };
 use serde_json::{Value, json};
 use tokio::time::timeout;
@@ -18,7 +18,7 @@ use crate::context::Context;
 use crate::files;
 use crate::output::{Output, confirm, misuse, printable};
 
-/// For each of connecting and reading the lag: the states must show while the brokers are down.
+/// For each question to the brokers: the states must show while the brokers are down.
 const BROKERS_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Args, Debug)]
@@ -86,12 +86,13 @@ pub(crate) async fn run(context: &Context, arguments: ConnectorsArguments) -> an
         |verb: &str, name: &str| output.done(format!("{verb} connector {}", printable(name)));
     match arguments.command {
         ConnectorsCommand::List => {
-            let connectors = client.connectors().await?;
-            list(output, &connectors, &lags(context, client, checked, &connectors).await)
+            let mut connectors = client.connectors().await?;
+            let lags = ask_brokers(context, client, checked, &mut connectors).await;
+            list(output, &connectors, &lags)
         }
         ConnectorsCommand::Describe(ConnectorName { connector }) => {
-            let found = [client.connector(&connector).await?];
-            let lag = lags(context, client, checked, &found).await.pop().flatten();
+            let mut found = [client.connector(&connector).await?];
+            let lag = ask_brokers(context, client, checked, &mut found).await.pop().flatten();
             describe(output, &found[0], lag.as_ref())
         }
         ConnectorsCommand::Create { file, name } => {
@@ -172,27 +173,35 @@ async fn check_borrowed(context: &Context, worker: &NamedWorker) -> anyhow::Resu
     })
 }
 
-/// Warns of each lag that is unknown.
-async fn lags(
+/// Corrects the states, and returns the lags. Warns of what stays unknown.
+async fn ask_brokers(
     context: &Context,
     client: &ConnectClient,
     checked: Option<Admin>,
-    connectors: &[Connector],
+    connectors: &mut [Connector],
 ) -> Vec<Option<SinkLag>> {
-    if !connectors.iter().any(Connector::is_sink) {
-        return vec![None; connectors.len()];
+    if connectors.is_empty() {
+        return Vec::new();
     }
     let admin = match checked {
         Some(admin) => Ok(admin),
         None => brokers_of(context, client).await.unwrap_or_else(|error| Err(error.to_string())),
     };
-    let lags = match admin {
-        Ok(admin) => sink_lags(&admin, connectors, BROKERS_TIMEOUT).await,
+    let admin = match admin {
+        Ok(admin) => admin,
         Err(reason) => {
-            eprintln!("Warning: the lag is unknown: {}", printable(&reason));
+            let shown = printable(&reason);
+            eprintln!(
+                "Warning: the lag is unknown, and so is whether all workers are alive: {shown}"
+            );
             return connectors.iter().map(|it| SinkLag::unknown(it, &reason)).collect();
         }
     };
+    check_workers(&admin, client, connectors, BROKERS_TIMEOUT).await;
+    if let Some(reason) = connectors.iter().find_map(|it| it.doubt.as_deref()) {
+        eprintln!("Warning: it is unknown whether all workers are alive: {}", printable(reason));
+    }
+    let lags = sink_lags(&admin, connectors, BROKERS_TIMEOUT).await;
     for (connector, lag) in connectors.iter().zip(&lags) {
         if let Some(SinkLag { total: Err(reason), .. }) = lag {
             let (name, reason) = (printable(&connector.name), printable(reason));
@@ -216,7 +225,7 @@ fn list(output: Output, connectors: &[Connector], lags: &[Option<SinkLag>]) -> a
             connector.running_tasks().into(),
             connector.failed_tasks().into(),
             total(lag.as_ref()),
-            connector.first_failure().and_then(|run| run.error.clone()).into(),
+            connector.error().into(),
         ]
     });
     output.rows(["name", "type", "state", "tasks", "running", "failed", "lag", "error"], rows)

@@ -1,9 +1,9 @@
 //! The connectors of Kafka Connect: their list, and one with its tasks, errors and config.
 
 use maud::{Markup, html};
-use ottla_operations::connect::{ConnectClient, Connector, HIDDEN, RunState, SinkLag, sink_lags};
+use ottla_operations::connect::{ConnectClient, Connector, HIDDEN, RunState, SinkLag};
 
-use crate::connect::{ConnectAccess, ConnectorRow, LAG_TIMEOUT, authorize};
+use crate::connect::{ConnectAccess, ConnectorRow, authorize, rows_of};
 use crate::failure::{Failure, Outcome};
 use crate::ui::frame::Page;
 use crate::ui::icons::Icon;
@@ -60,8 +60,17 @@ fn optional(name: Option<&str>) -> Markup {
     name.map_or_else(ui::unknown, ui::name)
 }
 
-fn error_cell(run: Option<&RunState>) -> Markup {
-    let error = ui::message(run.and_then(|run| run.error.as_deref()).unwrap_or_default());
+fn doubt<'a>(mut connectors: impl Iterator<Item = &'a Connector>) -> Markup {
+    html! {
+        @if let Some(reason) = connectors.find_map(|it| it.doubt.as_deref()) {
+            @let sentence = format!("It is unknown whether all workers are alive: {reason}.");
+            (ui::note(Tone::Neutral, &sentence))
+        }
+    }
+}
+
+fn error_cell(error: Option<&str>) -> Markup {
+    let error = ui::message(error.unwrap_or_default());
     html! { td.fill.error title=(error) { (error) } }
 }
 
@@ -87,7 +96,11 @@ pub(super) fn list(visit: &Visit) -> Outcome<Page> {
     };
     let mut listing = Listing::new(visit, "state");
     let key: &dyn Fn(&ConnectorRow) -> i64 = match listing.sort {
-        "state" => &|it| i64::from(it.connector.first_failure().is_none()),
+        "state" => &|it| match it.connector.first_failure() {
+            Some(_) => 0,
+            None if it.connector.lacks_worker() => 1,
+            None => 2,
+        },
         "lag" => &|it| total(it.lag.as_ref()).unwrap_or(-1),
         _ => &|_| 0,
     };
@@ -105,7 +118,7 @@ pub(super) fn list(visit: &Visit) -> Outcome<Page> {
                 td.faint { (class(connector)) }
                 td.num { (connector.running_tasks()) " of " (connector.tasks.len()) }
                 td.num { (ui::number(total(row.lag.as_ref()))) }
-                (error_cell(connector.first_failure()))
+                (error_cell(connector.error()))
             }
         }
     };
@@ -122,6 +135,7 @@ pub(super) fn list(visit: &Visit) -> Outcome<Page> {
         @if all.is_empty() {
             (ui::empty(Icon::Connector, "No connectors yet", "The worker runs none.", None))
         } @else {
+            (doubt(all.iter().map(|row| &row.connector)))
             (listing.toolbar("Filter connectors", html! {}))
             (listing.table("Connectors", &columns, rows))
         }
@@ -132,9 +146,10 @@ pub(super) fn list(visit: &Visit) -> Outcome<Page> {
 }
 
 pub(super) async fn one(visit: &Visit, name: &str) -> Outcome<Page> {
-    let found = [worker(visit, ConnectAccess::See).await?.connector(name).await?];
-    let lag = sink_lags(&visit.admin().await?, &found, LAG_TIMEOUT).await.pop().flatten();
-    let (connector, lag) = (&found[0], lag.as_ref());
+    let client = worker(visit, ConnectAccess::See).await?;
+    let found = vec![client.connector(name).await?];
+    let rows = rows_of(&visit.admin().await?, &client, found).await;
+    let (connector, lag) = (&rows[0].connector, rows[0].lag.as_ref());
     let of_all = format!("of {}", connector.tasks.len());
     let body = html! {
         dl.figures {
@@ -154,6 +169,7 @@ pub(super) async fn one(visit: &Visit, name: &str) -> Outcome<Page> {
         @if let Some(SinkLag { total: Err(reason), .. }) = lag {
             (ui::note(Tone::Neutral, &format!("The lag is unknown: {reason}.")))
         }
+        (doubt([connector].into_iter()))
         (tasks(visit, connector, lag))
         (errors(connector))
         (config(connector))
@@ -180,7 +196,7 @@ fn tasks(visit: &Visit, connector: &Connector, lag: Option<&SinkLag>) -> Markup 
                 td { (state(&task.run)) }
                 td { (optional(task.run.worker.as_deref())) }
                 td.num { (ui::number(lag.and_then(|lag| lag.tasks.get(&task.id).copied()))) }
-                (error_cell(Some(&task.run)))
+                (error_cell(task.run.error.as_deref()))
                 td.row-actions { (ui::action(visit, "row-action", "Restart task", &restart)) }
             }
         }

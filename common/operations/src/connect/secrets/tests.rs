@@ -4,7 +4,7 @@ use super::*;
 
 const JAAS: &str = "a.PlainLoginModule required username=\"me\" password=\"a hush\\\"b\";";
 
-const SECRET_ENTRIES: [(&str, &str); 22] = [
+const SECRET_ENTRIES: [(&str, &str); 27] = [
     ("connection.password", "hush"),
     ("consumer.override.sasl.jaas.config", JAAS),
     ("snowflake.private.key", "-----BEGIN KEY-----\nAAAAhushAAAA\nBBhush==\n-----END KEY-----"),
@@ -26,6 +26,11 @@ const SECRET_ENTRIES: [(&str, &str); 22] = [
     ("connection.uri", "redis://:hush@db"),
     ("connection.urls", "http://one:9200,http://me:hush@two:9200"),
     ("http.api.url", "https://hooks.example/services/hush"),
+    ("http.headers.list", "X-Api-Key:hush"),
+    ("request.body.pattern", "token: hush"),
+    ("http.authorization.type", "hush"),
+    ("query", "select * from dblink('host=db password=hush', 'select 1')"),
+    ("azure.connection.string", "Endpoint=sb://db/;SharedAccessKey=hush"),
     ("database", "amqp://me:hush@db"),
 ];
 
@@ -56,6 +61,14 @@ fn what_says_where_and_how_a_connector_works_is_shown() {
         ("consumer.override.group.id", "own"),
         ("poll.interval.ms", "60000"),
         ("anything", "10"),
+        ("transforms.AddAuthor.type", "a.InsertField$Value"),
+        ("transforms.rename.renames", "a:b,c:d"),
+        ("query", "SELECT * FROM orders WHERE file = 'a'"),
+        ("path.format", "'year'=YYYY"),
+        ("behavior.on.null.values", "ignore"),
+        ("source.cluster.alias", "old"),
+        ("source.cluster.bootstrap.servers", "SASL_SSL://one:9093,SASL_SSL://two:9093"),
+        ("mongodb.connection.string", "mongodb://db:27017/shop"),
         ("auth.enable", "true"),
         ("connection.password", "${file:/etc/secrets:db}"),
         ("connection.url", "jdbc:postgresql://one:5432,[::1]:5432/shop"),
