@@ -10,10 +10,12 @@ import org.apache.flink.table.gateway.service.session.SessionManager;
 
 /**
  * Runs Flink's SQL gateway and a small Flink cluster in this process, both on the loopback address: neither asks for a
- * login. The argument is the gateway's port, or 0 for a free one. Prints the gateway's URL when it is ready.
+ * login. The argument is the gateway's port, or 0 for a free one. Prints the URLs of both when they are ready.
  */
 public class Gateway {
     private static final String LOOPBACK = "127.0.0.1";
+    /** By default Flink lets every page in a browser read its answers. No page has this origin. */
+    private static final String ORIGIN_KEY = "web.access-control-allow-origin", ORIGIN = "none";
     /** Each running query or INSERT takes one slot. */
     private static final int SLOTS = 8;
 
@@ -32,6 +34,8 @@ public class Gateway {
                 "rest.address", LOOPBACK,
                 "rest.bind-address", LOOPBACK,
                 "rest.bind-port", "0",
+                ORIGIN_KEY, ORIGIN,
+                "web.submit.enable", "false",
                 "jobmanager.bind-host", LOOPBACK,
                 "taskmanager.bind-host", LOOPBACK));
         var cluster = new MiniCluster(new MiniClusterConfiguration.Builder()
@@ -39,21 +43,25 @@ public class Gateway {
                 .setNumSlotsPerTaskManager(SLOTS)
                 .build());
         cluster.start();
+        var clusterUrl = cluster.getRestAddress().get();
 
         var ofSessions = Configuration.fromMap(Map.of(
                 "execution.target", "remote",
                 "rest.address", LOOPBACK,
-                "rest.port", String.valueOf(cluster.getRestAddress().get().getPort()),
+                "rest.port", String.valueOf(clusterUrl.getPort()),
                 "parallelism.default", "1",
                 // By default a session and its tables are dropped after ten minutes without a request.
                 "sql-gateway.session.idle-timeout", "0 s"));
         var sessions = SessionManager.create(new DefaultContext(ofSessions, List.of()));
         sessions.start();
 
-        var address = Map.of("rest.address", LOOPBACK, "rest.bind-address", LOOPBACK, "rest.bind-port", port);
+        var address = Map.of(
+                "rest.address", LOOPBACK, "rest.bind-address", LOOPBACK, "rest.bind-port", port, ORIGIN_KEY, ORIGIN);
         var endpoint = new SqlGatewayRestEndpoint(Configuration.fromMap(address), new SqlGatewayServiceImpl(sessions));
         endpoint.start();
-        System.out.println(endpoint.getRestBaseUrl());
+        System.out.println(endpoint.getRestBaseUrl() + " " + clusterUrl);
+        // Nobody reads further, so what the connector "print" writes goes to the log.
+        System.setOut(System.err);
         Thread.currentThread().join();
     }
 }

@@ -1,11 +1,8 @@
-import java.io.BufferedReader;
 import java.io.IOException;
-import java.io.InputStreamReader;
 import java.net.URI;
 import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
 import java.net.http.HttpResponse;
-import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.ArrayList;
@@ -16,8 +13,9 @@ import org.apache.flink.shaded.jackson2.com.fasterxml.jackson.databind.JsonNode;
 import org.apache.flink.shaded.jackson2.com.fasterxml.jackson.databind.ObjectMapper;
 
 /**
- * A prompt for Flink's SQL gateway: Prompt URL [FILE...]. It runs the files, and then the statements of standard input, in
- * one session. A statement ends with a semicolon at the end of a line, and ${NAME} stands for an environment variable.
+ * A prompt for Flink's SQL gateway: Prompt GATEWAY_URL CLUSTER_URL [FILE...]. It runs the files, and then the statements of
+ * standard input, in one session. A statement ends with a semicolon at the end of a line, and ${NAME} stands for an
+ * environment variable.
  */
 public class Prompt {
     private static final ObjectMapper JSON = new ObjectMapper();
@@ -29,6 +27,7 @@ public class Prompt {
     private static final Pattern STATEMENT_SET = Pattern.compile("(?is)(EXECUTE|EXPLAIN)\\s+STATEMENT\\s+SET\\b.*");
 
     private static String gateway;
+    private static String cluster;
     private static String session;
 
     /** Where statements come from. A person can stop a query and survives an error; a script does neither. */
@@ -42,29 +41,37 @@ public class Prompt {
 
     public static void main(String[] arguments) throws Exception {
         gateway = arguments[0];
+        cluster = arguments[1];
         try {
-            session = "/v2/sessions/" + call("POST", "/v2/sessions", Map.of()).path("sessionHandle").asText();
-            for (var file : List.of(arguments).subList(1, arguments.length)) {
-                run(Files.newBufferedReader(Path.of(file)), Mode.SETUP);
+            var opened = call("POST", gateway + "/v2/sessions", Map.of());
+            session = gateway + "/v2/sessions/" + opened.path("sessionHandle").asText();
+            for (var file : List.of(arguments).subList(2, arguments.length)) {
+                run(new Lines(Files.newInputStream(Path.of(file))), Mode.SETUP);
             }
-            var input = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
-            run(input, Boolean.getBoolean("terminal") ? Mode.TERMINAL : Mode.SCRIPT);
+            var mode = Boolean.getBoolean("terminal") ? Mode.TERMINAL : Mode.SCRIPT;
+            if (mode == Mode.SCRIPT) {
+                // Jobs end with the script, so it has to wait for each.
+                execute("SET 'table.dml-sync' = 'true'", null, Mode.SETUP);
+            }
+            run(new Lines(System.in), mode);
         } catch (Refused | IOException error) {
             System.err.println("Error: " + (error instanceof Refused ? error.getMessage() : error));
             System.exit(1);
         }
     }
 
-    private static void run(BufferedReader input, Mode mode) throws Exception {
+    private static void run(Lines input, Mode mode) throws Exception {
         var statement = "";
         while (true) {
-            if (mode == Mode.TERMINAL) {
+            if (mode == Mode.TERMINAL && input.waiting() == 0) {
                 System.out.print(statement.isEmpty() ? "flink> " : "     > ");
                 System.out.flush();
             }
-            var line = input.readLine();
+            var line = input.next();
             if (line == null) {
                 break;
+            } else if (line.contains("\0")) {
+                throw new Refused("the text has a null character, as in UTF-16; save it as UTF-8");
             }
             statement += (statement.isEmpty() ? line.replaceFirst("^\uFEFF", "") : line) + "\n";
             var code = QUOTED.matcher(statement).replaceAll("").strip();
@@ -96,7 +103,7 @@ public class Prompt {
         return STATEMENT_SET.matcher(code).matches() ? code.matches("(?is).*;\\s*END\\s*;") : code.endsWith(";");
     }
 
-    private static void execute(String statement, BufferedReader input, Mode mode) throws Exception {
+    private static void execute(String statement, Lines input, Mode mode) throws Exception {
         for (var variable : System.getenv().entrySet()) {
             statement = statement.replace("${" + variable.getKey() + "}", variable.getValue());
         }
@@ -105,22 +112,26 @@ public class Prompt {
         try {
             var next = operation + "/result/0?rowFormat=PLAIN_TEXT";
             var hasHead = false;
+            var pasted = 0;
             while (!next.isEmpty()) {
                 var page = call("GET", next, null);
-                next = page.path("nextResultUri").asText("");
+                next = page.hasNonNull("nextResultUri") ? gateway + page.path("nextResultUri").asText() : "";
                 var rows = page.path("results").path("data");
                 if (!page.path("resultType").asText().equals("NOT_READY") && mode != Mode.SETUP) {
+                    var isQuery = page.path("isQueryResult").asBoolean();
                     if (!hasHead) {
+                        pasted = input.waiting();
                         printHead(page, mode);
                         hasHead = true;
-                    }
-                    rows.forEach(row -> printRow(row, page.path("isQueryResult").asBoolean()));
-                    if (mode == Mode.TERMINAL && page.path("isQueryResult").asBoolean() && input.ready()) {
-                        // An empty line only stops the query. Other text also begins the next statement.
-                        input.mark(1);
-                        if (input.read() != '\n') {
-                            input.reset();
+                        if (mode == Mode.TERMINAL && !isQuery && page.hasNonNull("jobID")) {
+                            watch(page.path("jobID").asText());
                         }
+                    }
+                    rows.forEach(row -> printRow(row, isQuery));
+                    if (System.out.checkError()) {
+                        throw new Refused("the output is closed");
+                    }
+                    if (mode == Mode.TERMINAL && isQuery && input.interrupts(pasted)) {
                         System.out.println("Stopped the query.");
                         return;
                     }
@@ -133,6 +144,27 @@ public class Prompt {
             // Ends the job of a query. That of an INSERT keeps running.
             call("DELETE", operation + "/close", null);
         }
+    }
+
+    /** Says why a job has failed, whenever it does. The gateway knows only that it has. */
+    private static void watch(String job) {
+        var watcher = new Thread(() -> {
+            try {
+                JsonNode result;
+                do {
+                    Thread.sleep(500);
+                    result = call("GET", cluster + "/jobs/" + job + "/execution-result", null).path("job-execution-result");
+                } while (result.isMissingNode());
+                if (result.path("application-status").asText().equals("FAILED")) {
+                    var trace = result.path("failure-cause").path("stack-trace").asText();
+                    System.out.println("\nJob " + job + " has failed: " + lastCause(trace));
+                }
+            } catch (Exception error) {
+                System.out.println("\nCannot tell how job " + job + " is doing: " + error);
+            }
+        });
+        watcher.setDaemon(true);
+        watcher.start();
     }
 
     private static void printHead(JsonNode page, Mode mode) {
@@ -159,23 +191,27 @@ public class Prompt {
 
     /** Keeps the text of records from controlling the terminal. */
     private static String printable(String text) {
-        return text.replaceAll("[\\p{Cc}&&[^\n]]", "?");
+        return text.replaceAll("[\\p{Cc}\\u202A-\\u202E\\u2066-\\u2069&&[^\n]]", "?");
     }
 
-    private static JsonNode call(String method, String path, Object body) throws Exception {
+    private static JsonNode call(String method, String url, Object body) throws Exception {
         var content = body == null
                 ? HttpRequest.BodyPublishers.noBody()
                 : HttpRequest.BodyPublishers.ofByteArray(JSON.writeValueAsBytes(body));
-        var request = HttpRequest.newBuilder(URI.create(gateway + path)).header("Content-Type", "application/json");
+        var request = HttpRequest.newBuilder(URI.create(url)).header("Content-Type", "application/json");
         var response = HTTP.send(request.method(method, content).build(), HttpResponse.BodyHandlers.ofByteArray());
         var answer = JSON.readTree(response.body());
         if (response.statusCode() == 200) {
             return answer;
         }
-        // The gateway sends a stack trace, whose last cause says what is wrong.
         var errors = answer.path("errors");
-        var causes = errors.path(errors.size() - 1).asText().split("\nCaused by: ");
-        var cause = causes[causes.length - 1].split("\n\t")[0];
-        throw new Refused(printable(cause.replaceFirst("^[\\w.$]+: ", "").strip()));
+        throw new Refused(lastCause(errors.path(errors.size() - 1).asText()));
+    }
+
+    /** What a stack trace says is wrong, without the parser's list of all keywords. */
+    private static String lastCause(String trace) {
+        var causes = trace.split("\nCaused by: ");
+        var cause = causes[causes.length - 1].split("\n\t|\nWas expecting|\n+End of exception")[0];
+        return printable(cause.replaceFirst("^[\\w.$]+: ", "").strip());
     }
 }

@@ -7,9 +7,11 @@ import pty
 import re
 import select
 import signal
+import socket
 import subprocess
 import termios
 import time
+import urllib.request
 from pathlib import Path
 
 DOCS = Path(__file__).resolve().parents[3] / "docs"
@@ -54,7 +56,9 @@ def of_page(beginning):
 
 
 def use(terminal):
-    brokers = re.search(r"Brokers: (\S+)", terminal.until("flink> "))[1]
+    brokers, gateway = re.search(r"Brokers: (\S+)\nGateway: (\S+)", terminal.until("flink> ")).groups()
+    with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(f"{gateway}/v2/info") as answer:
+        assert answer.headers["access-control-allow-origin"] == "none"
 
     def ottla(*words, text=""):
         line = [os.environ["OTTLA"], *words, "-b", brokers, "--command-config", os.devnull]
@@ -62,14 +66,15 @@ def use(terminal):
 
     assert "customers\norders\n" in terminal.ask("SHOW TABLES; -- it's a comment")
     assert "Error: Object 'nothing' not found" in terminal.ask("SELECT * FROM nothing;")
+    assert terminal.ask("SHOW STREAMS;").count("\n") == 1
 
-    # A push query has the records so far, and then follows the topic.
-    terminal.type(of_page("SELECT customer"))
+    # A push query has the records so far, and then follows the topic. A blank line that was pasted with it does not stop it.
+    terminal.type(of_page("SELECT customer") + "\n")
     rows = terminal.until("+U grace | 310\n")
     assert rows[rows.index("Enter stops"):] in PAGE, rows
-    order = '{"id": 6, "amount": 500, "ordered_at": "2026-03-01 12:03:00"}'
-    ottla("produce", "orders", "--key-separator", " ", text=f"eve\x1b[2J {order}\n")
-    terminal.until("+I eve?[2J | 500\n")
+    order = re.search(r"echo 'eve (.*)' ", PAGE)[1]
+    ottla("produce", "orders", "--key-separator", " ", text=f"eve\x1b[2J\u202e {order}\n")
+    terminal.until("+I eve?[2J? | 500\n")
     assert "Stopped the query." in terminal.ask("")
 
     # A persistent query runs until it is stopped.
@@ -82,24 +87,52 @@ def use(terminal):
     assert "Error" not in terminal.ask(f"STOP JOB '{job}';")
     while " RUNNING " in terminal.ask("SHOW JOBS;"):
         time.sleep(0.5)
+    terminal.type("SELECT id FROM large_orders;")
+    terminal.until("+I 6\n")
+    terminal.ask("")
+
+    # An aggregate goes to a table with a key. A record that cannot be decoded ends the job, and the prompt says so.
+    ottla("topics", "create", "totals")
+    assert "Error" not in terminal.ask(of_page("CREATE TABLE totals"))
+    job = re.search(r"[0-9a-f]{32}", terminal.ask(of_page("INSERT INTO totals")))[0]
+    assert '"total":500' in ottla("consume", "totals", "--from-beginning", "--max-records", "6")
+    ottla("produce", "orders", text='{"ordered_at": "2026-03-01T12:04:00Z"}\n')
+    terminal.until(f"Job {job} has failed: ")
+    assert "ordered_at" in terminal.until("\n")
+
+    scripts(brokers, ottla)
+    terminal.type("exit")
+    assert terminal.process.wait(TIMEOUT_S) == 0
+
+
+def scripts(brokers, ottla):
+    def run(script, address=brokers):
+        return subprocess.run([GATEWAY, address], input=script, capture_output=True, timeout=TIMEOUT_S)
 
     # A script as an editor on Windows saves it. A query over a bounded table ends, and an error ends the script.
     script = """\ufeffCREATE TABLE lines (line STRING) WITH ('connector' = 'kafka', 'topic' = 'orders', 'format' = 'raw',
         'properties.bootstrap.servers' = '${OTTLA_BOOTSTRAP_SERVER}',
         'scan.startup.mode' = 'earliest-offset', 'scan.bounded.mode' = 'latest-offset');
+        CREATE TABLE copies WITH ('topic' = 'copies') LIKE lines (OVERWRITING OPTIONS);
         SET 'execution.runtime-mode' = 'batch';
 
         SELECT COUNT(*) AS n, 'é;
         ' AS t FROM lines;
+        INSERT INTO copies SELECT * FROM lines;
         SELEKT;
         SHOW TABLES;
         """.replace("\n", "\r\n")
-    ran = subprocess.run([GATEWAY, brokers], input=script.encode(), capture_output=True, timeout=TIMEOUT_S)
+    ottla("topics", "create", "copies")
+    ran = run(script.encode())
     assert ran.returncode == 1 and b"Error: " in ran.stderr, ran
-    assert re.fullmatch(r"OK\nOK\n   n \| t\n\+I 6 \| é;\\n +\n", ran.stdout.decode()), ran
+    assert re.fullmatch(r"OK\nOK\nOK\n   n \| t\n\+I 7 \| é;\\n +\njob id\n\w{32}\n", ran.stdout.decode()), ran
+    assert len(ottla("consume", "copies", "--from-beginning", "--exit-at-end").splitlines()) == 7
 
-    terminal.type("exit")
-    assert terminal.process.wait(TIMEOUT_S) == 0
+    assert b"save it as UTF-8" in run("SHOW TABLES;\n".encode("utf-16")).stderr
+    assert b"expected the HOST:PORT" in run(b"", "script.sql").stderr
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        assert b"cannot connect to a broker" in run(b"", f"127.0.0.1:{closed.getsockname()[1]}").stderr
 
 
 def interrupt(terminal):
