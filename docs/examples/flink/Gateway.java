@@ -50,6 +50,10 @@ public class Gateway {
                 "rest.address", LOOPBACK,
                 "rest.port", String.valueOf(clusterUrl.getPort()),
                 "parallelism.default", "1",
+                // With checkpoints, a job that fails would otherwise start again for ever, and nobody would hear of it.
+                "restart-strategy.type", "none",
+                // Jobs end with a script, so it has to wait for each.
+                "table.dml-sync", String.valueOf(!Boolean.getBoolean("terminal")),
                 // By default a session and its tables are dropped after ten minutes without a request.
                 "sql-gateway.session.idle-timeout", "0 s"));
         var sessions = SessionManager.create(new DefaultContext(ofSessions, List.of()));

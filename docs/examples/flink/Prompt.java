@@ -48,12 +48,7 @@ public class Prompt {
             for (var file : List.of(arguments).subList(2, arguments.length)) {
                 run(new Lines(Files.newInputStream(Path.of(file))), Mode.SETUP);
             }
-            var mode = Boolean.getBoolean("terminal") ? Mode.TERMINAL : Mode.SCRIPT;
-            if (mode == Mode.SCRIPT) {
-                // Jobs end with the script, so it has to wait for each.
-                execute("SET 'table.dml-sync' = 'true'", null, Mode.SETUP);
-            }
-            run(new Lines(System.in), mode);
+            run(new Lines(System.in), Boolean.getBoolean("terminal") ? Mode.TERMINAL : Mode.SCRIPT);
         } catch (Refused | IOException error) {
             System.err.println("Error: " + (error instanceof Refused ? error.getMessage() : error));
             System.exit(1);

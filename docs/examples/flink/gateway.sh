@@ -37,6 +37,8 @@ else
     setup=gateway.sql
 fi
 
+[ -t 0 ] && terminal=true || terminal=false
+java+=("-Dterminal=$terminal")
 mkfifo "$scratch/gateway"
 # Paths in statements start at the user's folder.
 (cd "$called_in" && exec "${java[@]}" -Djava.io.tmpdir="$scratch" Gateway "${GATEWAY_PORT:-0}") >"$scratch/gateway" 2>"$scratch/flink.log" &
@@ -49,11 +51,10 @@ read -r url cluster <&4
     echo "Log:     $scratch/flink.log"
     echo "End each statement with a semicolon. Ctrl-D or Ctrl-C ends the prompt, the gateway and its jobs."
 } >&2
-[ -t 0 ] && terminal=true || terminal=false
 # Ctrl-C is no failure, whose logs would be shown.
 trap 'rm -f "$scratch"/*.log; exit 130' INT
 status=0
-"${java[@]}" -Dterminal=$terminal -Dfile.encoding=UTF-8 -Dstdout.encoding=UTF-8 Prompt "$url" "$cluster" "$setup" || status=$?
+"${java[@]}" -Dfile.encoding=UTF-8 -Dstdout.encoding=UTF-8 Prompt "$url" "$cluster" "$setup" || status=$?
 # The prompt has said what was wrong with a statement. The logs help only if the gateway has ended.
 ! kill -0 $! 2>/dev/null || rm -f "$scratch"/*.log
 exit $status

@@ -93,6 +93,7 @@ def use(terminal):
 
     # An aggregate goes to a table with a key. A record that cannot be decoded ends the job, and the prompt says so.
     ottla("topics", "create", "totals")
+    assert "OK" in terminal.ask("SET 'execution.checkpointing.interval' = '10 s';")
     assert "Error" not in terminal.ask(of_page("CREATE TABLE totals"))
     job = re.search(r"[0-9a-f]{32}", terminal.ask(of_page("INSERT INTO totals")))[0]
     assert '"total":500' in ottla("consume", "totals", "--from-beginning", "--max-records", "6")
@@ -114,6 +115,7 @@ def scripts(brokers, ottla):
         'properties.bootstrap.servers' = '${OTTLA_BOOTSTRAP_SERVER}',
         'scan.startup.mode' = 'earliest-offset', 'scan.bounded.mode' = 'latest-offset');
         CREATE TABLE copies WITH ('topic' = 'copies') LIKE lines (OVERWRITING OPTIONS);
+        RESET;
         SET 'execution.runtime-mode' = 'batch';
 
         SELECT COUNT(*) AS n, 'é;
@@ -125,7 +127,7 @@ def scripts(brokers, ottla):
     ottla("topics", "create", "copies")
     ran = run(script.encode())
     assert ran.returncode == 1 and b"Error: " in ran.stderr, ran
-    assert re.fullmatch(r"OK\nOK\nOK\n   n \| t\n\+I 7 \| é;\\n +\njob id\n\w{32}\n", ran.stdout.decode()), ran
+    assert re.fullmatch(r"(OK\n){4}   n \| t\n\+I 7 \| é;\\n +\njob id\n\w{32}\n", ran.stdout.decode()), ran
     assert len(ottla("consume", "copies", "--from-beginning", "--exit-at-end").splitlines()) == 7
 
     assert b"save it as UTF-8" in run("SHOW TABLES;\n".encode("utf-16")).stderr

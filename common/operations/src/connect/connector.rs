@@ -181,7 +181,7 @@ impl Connector {
     }
 
     /// Its own state, and then those of its tasks.
-    fn runs(&self) -> impl Iterator<Item = &RunState> {
+    pub(super) fn runs(&self) -> impl Iterator<Item = &RunState> {
         [&self.run].into_iter().chain(self.tasks.iter().map(|task| &task.run))
     }
 

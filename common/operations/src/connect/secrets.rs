@@ -12,7 +12,7 @@ pub(super) use scrub::Secrets;
 pub const HIDDEN: &str = "[hidden]";
 
 /// A key that contains one of these is secret, however it ends.
-const SECRET_WORDS: &str = "pass pwd secret token credential jaas auth private signature";
+const SECRET_WORDS: &str = "pass pwd secret token credential jaas auth private signature masked";
 
 /// The last words of keys whose values are shown.
 const HARMLESS_WORDS: &str = "acks alias blacklist boundary bucket bytes class collection column \
@@ -83,7 +83,12 @@ fn shown_value(key: &str, value: &str) -> String {
         () if has_secret_word(key) => HIDDEN.to_owned(),
         () if is_address || (is_harmless && is_url) => shown_address(plain),
         () if is_small || (is_harmless && is_plain(plain)) => value.to_owned(),
-        () if (key == "path.format" || is_query(plain)) && !names_secret(plain) => value.to_owned(),
+        () if key == "path.format" && !names_secret(plain) => value.to_owned(),
+        // A literal may be a key or a password.
+        () if is_query(plain) => match plain.split_once(['\'', '"', '$']) {
+            Some((head, _)) => format!("{head}{HIDDEN}"),
+            None => value.to_owned(),
+        },
         () => HIDDEN.to_owned(),
     }
 }
@@ -96,7 +101,7 @@ fn is_plain(value: &str) -> bool {
 
 fn names_secret(text: &str) -> bool {
     let is_key = |part: &str| part.trim_end().to_ascii_lowercase().ends_with("key");
-    has_secret_word(text) || text.contains("://") || text.split('=').any(is_key)
+    has_secret_word(text) || text.split('=').any(is_key)
 }
 
 /// The errors of a database are of no use without the words of the query.

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use ottla_client::admin::{Admin, ConnectWorker};
+use ottla_client::admin::{Admin, ConnectJob, ConnectWorker};
 use tokio::time::timeout;
 
 use super::{ConnectClient, Connector, RunState};
@@ -13,7 +13,7 @@ use super::{ConnectClient, Connector, RunState};
 #[derive(Default)]
 struct Groups {
     readable: Vec<Vec<ConnectWorker>>,
-    /// Why there may be more.
+    /// Why that of the connectors may be missing.
     gap: Option<String>,
 }
 
@@ -51,7 +51,8 @@ async fn read(admin: &Admin, client: &ConnectClient) -> Result<Groups, String> {
         }
     }
     if groups.is_waiting() {
-        groups.keep_those_of(&client.names().await.map_err(|error| error.to_string())?);
+        let all = client.connectors().await.map_err(|error| error.to_string())?;
+        groups.drop_foreign(&all, &client.url());
     }
     Ok(groups)
 }
@@ -65,12 +66,22 @@ impl Groups {
         self.workers().any(|worker| worker.is_waiting)
     }
 
-    /// Drops the groups that wait, but have other connectors than these.
-    fn keep_those_of(&mut self, names: &[String]) {
-        let is_foreign = |worker: &ConnectWorker| {
-            worker.is_waiting && worker.jobs.iter().any(|(name, _)| !names.contains(name))
-        };
-        self.readable.retain(|workers| !workers.iter().any(is_foreign));
+    /// Keeps a group that waits only if it is that of these connectors: if a member is the worker
+    /// at `url`, or is named in a status.
+    fn drop_foreign(&mut self, connectors: &[Connector], url: &str) {
+        let named = connectors.iter().flat_map(Connector::runs).map(|run| run.worker.as_deref());
+        let own: Vec<&str> = named.chain([url.split('/').nth(2)]).flatten().collect();
+        let is_known = |(name, _): &ConnectJob| connectors.iter().any(|it| it.name == *name);
+        self.readable.retain(|workers| {
+            let is_kept = workers.iter().any(|it| !it.is_waiting || own.contains(&it.id.as_str()));
+            if !is_kept
+                && !workers.is_empty()
+                && workers.iter().flat_map(|it| &it.jobs).all(is_known)
+            {
+                self.gap = Some("a Connect cluster on these brokers has lost one".to_owned());
+            }
+            is_kept
+        });
     }
 
     /// Only a group that waits proves anything: a standalone worker has none, and otherwise Connect
@@ -87,10 +98,10 @@ impl Groups {
             if !run.seems_to_work() || self.workers().any(has_it) {
                 continue;
             }
-            match &self.gap {
-                Some(reason) => *doubt = Some(reason.clone()),
-                None if self.is_waiting() => *run = RunState::abandoned(run.worker.take()),
-                None => {}
+            if self.is_waiting() {
+                *run = RunState::abandoned(run.worker.take());
+            } else {
+                doubt.clone_from(&self.gap);
             }
         }
     }
@@ -113,7 +124,7 @@ mod tests {
         let answer = json!({ "status": { "connector": on("one"), "tasks": [on("two")] } });
         let mut connector = Connector::new("c".to_owned(), serde_json::from_value(answer).unwrap());
         let mut groups = Groups { readable, gap: gap.map(str::to_owned) };
-        groups.keep_those_of(&["c".to_owned()]);
+        groups.drop_foreign(std::slice::from_ref(&connector), "http://asked");
         groups.correct(&mut connector);
         connector
     }
@@ -137,6 +148,15 @@ mod tests {
         for groups in [vec![], beside_standalone, vec![own.concat(), worker("other", &[], true)]] {
             assert_eq!(checked(groups, None).shown_state(), "RUNNING");
         }
+    }
+
+    #[test]
+    fn a_waiting_group_without_jobs_counts_only_if_its_worker_has_answered() {
+        let beside_standalone = checked(vec![worker("other", &[], true)], None);
+        assert_eq!(beside_standalone.shown_state(), "RUNNING");
+        assert!(beside_standalone.doubt.is_some());
+        let own = checked(vec![worker("asked", &[], true)], Some("another group is denied"));
+        assert_eq!((own.shown_state(), &own.doubt), ("UNASSIGNED", &None));
     }
 
     #[test]

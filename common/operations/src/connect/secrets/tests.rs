@@ -4,7 +4,7 @@ use super::*;
 
 const JAAS: &str = "a.PlainLoginModule required username=\"me\" password=\"a hush\\\"b\";";
 
-const SECRET_ENTRIES: [(&str, &str); 27] = [
+const SECRET_ENTRIES: [(&str, &str); 29] = [
     ("connection.password", "hush"),
     ("consumer.override.sasl.jaas.config", JAAS),
     ("snowflake.private.key", "-----BEGIN KEY-----\nAAAAhushAAAA\nBBhush==\n-----END KEY-----"),
@@ -30,6 +30,8 @@ const SECRET_ENTRIES: [(&str, &str); 27] = [
     ("request.body.pattern", "token: hush"),
     ("http.authorization.type", "hush"),
     ("query", "select * from dblink('host=db password=hush', 'select 1')"),
+    ("query", "SELECT aes_decrypt(card, 'hush') FROM cards"),
+    ("query.masked", "SELECT hush FROM cards"),
     ("azure.connection.string", "Endpoint=sb://db/;SharedAccessKey=hush"),
     ("database", "amqp://me:hush@db"),
 ];
@@ -63,7 +65,7 @@ fn what_says_where_and_how_a_connector_works_is_shown() {
         ("anything", "10"),
         ("transforms.AddAuthor.type", "a.InsertField$Value"),
         ("transforms.rename.renames", "a:b,c:d"),
-        ("query", "SELECT * FROM orders WHERE file = 'a'"),
+        ("query", "SELECT * FROM orders WHERE file IS NULL"),
         ("path.format", "'year'=YYYY"),
         ("behavior.on.null.values", "ignore"),
         ("source.cluster.alias", "old"),
