@@ -1,6 +1,6 @@
 //! The kinds of ECDSA that Java has and ring lacks: the curve P-521, and SHA-512 on any curve. They
-//! come from RustCrypto's crates; all other signatures are ring's. Also completes the keys that Java
-//! makes on ring's curves.
+//! come from RustCrypto's crates; all other signatures are ring's. Also completes the keys that
+//! Java makes on ring's curves.
 
 use std::sync::{Arc, LazyLock};
 
