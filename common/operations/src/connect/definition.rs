@@ -103,7 +103,7 @@ impl ConnectorDefinition {
     }
 
     fn check(&self) -> Result<(), String> {
-        // Other tools hide secrets behind asterisks. MaskField is told to write them.
+        // Other tools hide secrets behind asterisks. As MaskField's replacement they are valid.
         let is_masked = |key: &str, value: &str| {
             let is_stars = value.len() >= 4 && value.chars().all(|c| c == '*');
             value.contains(HIDDEN) || (is_stars && !key.ends_with(".replacement"))
