@@ -38,7 +38,7 @@ const HARMLESS_DIGITS_MAX: usize = 3;
 const REPEATED_BYTES_MIN: usize = 6;
 
 fn has_secret_word(key: &str) -> bool {
-    // An author is none, but an authorization is.
+    // "author" must not match "auth", but "authorization" must.
     let key = key.to_ascii_lowercase().replace("authori", "auth").replace("author", "");
     SECRET_WORDS.split(' ').any(|word| key.contains(word))
 }
@@ -82,18 +82,14 @@ fn shown_value(key: &str, value: &str) -> String {
     match () {
         () if has_secret_word(key) => HIDDEN.to_owned(),
         () if is_address || (is_harmless && is_url) => shown_address(plain),
+        () if is_query(plain) => shown_query(plain),
         () if is_small || (is_harmless && is_plain(plain)) => value.to_owned(),
         () if key == "path.format" && !names_secret(plain) => value.to_owned(),
-        // A literal may be a key or a password.
-        () if is_query(plain) => match plain.split_once(['\'', '"', '$']) {
-            Some((head, _)) => format!("{head}{HIDDEN}"),
-            None => value.to_owned(),
-        },
         () => HIDDEN.to_owned(),
     }
 }
 
-/// Whether a value is without the marks of logins, headers and nested settings.
+/// Whether a value contains no login, header or nested setting.
 fn is_plain(value: &str) -> bool {
     let mut names = value.rsplit(':').skip(1);
     !value.contains(['=', '@', '"', ';', '\n']) && !names.any(names_secret)
@@ -104,11 +100,20 @@ fn names_secret(text: &str) -> bool {
     has_secret_word(text) || text.split('=').any(is_key)
 }
 
-/// The errors of a database are of no use without the words of the query.
+/// Queries are shown, since hiding them would also remove their words from the database's errors.
 fn is_query(value: &str) -> bool {
     let words: Vec<&str> = value.split_whitespace().collect();
     words.first().is_some_and(|it| it.eq_ignore_ascii_case("select"))
         && words.iter().any(|it| it.eq_ignore_ascii_case("from"))
+}
+
+/// Ends at the first quote, hexadecimal number or comment, since these may hold a key.
+fn shown_query(query: &str) -> String {
+    let marks = ["'", "\"", "$", "0x", "0X", "/*", "--", "#"];
+    match marks.into_iter().filter_map(|mark| query.find(mark)).min() {
+        Some(end) => format!("{}{HIDDEN}", query.split_at(end).0),
+        None => query.to_owned(),
+    }
 }
 
 /// Whether this is `HOST[:PORT],…`.

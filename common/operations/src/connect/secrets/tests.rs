@@ -4,7 +4,7 @@ use super::*;
 
 const JAAS: &str = "a.PlainLoginModule required username=\"me\" password=\"a hush\\\"b\";";
 
-const SECRET_ENTRIES: [(&str, &str); 29] = [
+const SECRET_ENTRIES: [(&str, &str); 32] = [
     ("connection.password", "hush"),
     ("consumer.override.sasl.jaas.config", JAAS),
     ("snowflake.private.key", "-----BEGIN KEY-----\nAAAAhushAAAA\nBBhush==\n-----END KEY-----"),
@@ -31,6 +31,9 @@ const SECRET_ENTRIES: [(&str, &str); 29] = [
     ("http.authorization.type", "hush"),
     ("query", "select * from dblink('host=db password=hush', 'select 1')"),
     ("query", "SELECT aes_decrypt(card, 'hush') FROM cards"),
+    ("query", "SELECT aes_decrypt(card, 0xhush) FROM cards"),
+    ("query", "SELECT /* hush */ * FROM cards"),
+    ("snapshot.select.statement.overrides.shop.groups", "SELECT decrypt(a, 'hush') FROM groups"),
     ("query.masked", "SELECT hush FROM cards"),
     ("azure.connection.string", "Endpoint=sb://db/;SharedAccessKey=hush"),
     ("database", "amqp://me:hush@db"),
