@@ -39,7 +39,7 @@
 //!     the time of the call to [`Raft::holds_lease`] and [`Raft::request_read`].
 //! 11. At a `fork`, stop for good and leave the disk unchanged.
 //! 12. Accept connections from any authenticated peer of the same ensemble, even if this member
-//!     does not know it yet. The core ignores unknown members itself.
+//!     does not know it yet. The core ignores unknown members itself, unless they lead.
 //!
 //! | file | subject |
 //! |---|---|
@@ -181,6 +181,16 @@ impl Header {
     }
 }
 
+fn is_from_leader(kind: &MessageKind) -> bool {
+    matches!(
+        kind,
+        MessageKind::Append { .. }
+            | MessageKind::Heartbeat { .. }
+            | MessageKind::Committed { .. }
+            | MessageKind::SnapshotChunk { .. }
+    )
+}
+
 impl Raft {
     /// Restores a member from the content of its disk.
     pub fn new(config: RaftConfig, restored: Restored, now_ms: u64) -> Self {
@@ -253,7 +263,7 @@ impl Raft {
         if let MessageKind::Greeting { standing, blank } = message.kind {
             return self.greeted(from, standing, blank);
         }
-        if !self.knows(from) {
+        if !self.knows(from) && !self.is_unknown_leader(&message) {
             return;
         }
         match message.kind {
@@ -274,13 +284,7 @@ impl Raft {
 
     /// Handles messages that prove that their term has begun.
     fn step_in_term(&mut self, from: MemberId, term: u64, kind: MessageKind) {
-        let from_leader = matches!(
-            kind,
-            MessageKind::Append { .. }
-                | MessageKind::Heartbeat { .. }
-                | MessageKind::Committed { .. }
-                | MessageKind::SnapshotChunk { .. }
-        );
+        let from_leader = is_from_leader(&kind);
         // Members that have not reached this term yet may grant a pre-vote, so their responses
         // count.
         let is_behind = term < self.hard.term;
@@ -367,6 +371,13 @@ impl Raft {
         let progress =
             self.leading.as_ref().is_some_and(|leading| leading.progress.contains_key(&id));
         progress || self.memberships.hold(id) || self.formation.was_introduced(id)
+    }
+
+    /// Whether a message comes from a leader of this ensemble. If all members that this one knows
+    /// were replaced while it was away, nobody can name that leader.
+    fn is_unknown_leader(&self, message: &Message) -> bool {
+        let is_of_ours = message.cluster_id.is_some() && message.cluster_id == self.hard.cluster_id;
+        is_of_ours && is_from_leader(&message.kind) && message.term >= self.hard.term
     }
 
     fn header(&self) -> Header {
