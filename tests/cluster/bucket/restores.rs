@@ -16,6 +16,7 @@ use ottla_client::admin::NewPartitions;
 use ottla_client::cluster::Isolation;
 use ottla_client::producer::{Producer, ProducerOptions, ProducerRecord};
 use ottla_common::types::{BrokerId, TopicPartition};
+use ottla_protocol::records::{BatchBuilder, BatchOptions};
 
 use super::rig::{Rig, TIERED, TOPIC, files, first, time_of, until};
 
@@ -152,6 +153,7 @@ async fn a_deleted_topic_is_copied_as_of_a_time_and_any_replica_can_lead_it() {
     rig.brokers.stop().await;
 }
 
+/// Redpanda 15003.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_backup_of_a_compacted_topic_shrinks_and_is_restored_twice() {
     let mut rig = Rig::start(1, "log.cleaner.backoff.ms=50").await;
@@ -171,6 +173,39 @@ async fn the_backup_of_a_compacted_topic_shrinks_and_is_restored_twice() {
         assert!(left.is_sorted() && left.ends_with(&Vec::from_iter(rig.next - 5..rig.next)));
     }
     assert_eq!(verify(&*rig.bucket().await, &[], true).await.unwrap().problems, [""; 0]);
+    rig.brokers.stop().await;
+}
+
+/// AutoMQ 3339.
+#[tokio::test(flavor = "multi_thread")]
+async fn offsets_that_span_more_than_an_index_can_hold_share_an_object_and_come_back() {
+    const FAR: i64 = 1 << 33;
+    let mut rig = Rig::start(1, "bucket.backup.enable=false bucket.object.ms=1").await;
+    rig.create(TOPIC, "cleanup.policy=compact").await.unwrap();
+    rig.produce(2).await;
+    rig.brokers.stop_broker(1).await.unwrap();
+    // As compaction leaves a log.
+    let mut batch = BatchBuilder::new(BatchOptions { base_offset: FAR, ..Default::default() });
+    batch.append(time_of(77), Some(b"far"), Some(b"77"), &[]).unwrap();
+    let segment = rig.brokers.folder(1).join(format!("0/{TOPIC}-0/{FAR:020}.log"));
+    std::fs::write(segment, batch.build().unwrap()).unwrap();
+    rig.committed.push(77);
+    rig.brokers.set_property("bucket.backup.enable", None);
+    rig.brokers.start_broker(1).await.unwrap();
+    until!(rig.pointer(TOPIC).is_some_and(|it| it.end_offset == FAR + 1));
+    assert_eq!(rig.objects(".log").len(), 1);
+    until_backed_up(&rig, TOPIC, FAR + 1).await;
+    lose_all_machines(&mut rig).await;
+
+    restore(&rig).await.unwrap();
+    rig.brokers.start_broker(1).await.unwrap();
+    rig.reconnect().await;
+    rig.assert_whole().await;
+    until!(rig.is_local(1, TOPIC));
+    rig.brokers.stop_broker(1).await.unwrap();
+    rig.brokers.start_broker(1).await.unwrap();
+    rig.reconnect().await;
+    rig.assert_whole().await;
     rig.brokers.stop().await;
 }
 

@@ -3,6 +3,7 @@
 //! and loses answers. Deposed leaders keep running for a while. A seed decides everything.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+mod cases;
 mod invariants;
 mod replica;
 mod store;

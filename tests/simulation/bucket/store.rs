@@ -18,6 +18,17 @@ pub(crate) struct Faults {
     pub percent: u8,
     /// The seeded mistake: a write that has failed is reported as done.
     pub hides_failures: bool,
+    /// After so many requests, the next one takes this long to arrive. Writes of the pointer count.
+    pub hold: Option<(u32, Duration)>,
+}
+
+impl Faults {
+    /// Counts a request. Returns how long it is held.
+    pub(crate) fn held_for(&mut self) -> Duration {
+        let Some((left, time)) = self.hold.take() else { return Duration::ZERO };
+        self.hold = left.checked_sub(1).map(|left| (left, time));
+        if left == 0 { time } else { Duration::ZERO }
+    }
 }
 
 pub(crate) struct MemoryStore {
@@ -47,7 +58,8 @@ impl MemoryStore {
             let stalls = random.u8(..200) < *percent;
             (random.u64(..if stalls { 9000 } else { 60 }), fate)
         };
-        tokio::time::sleep(Duration::from_millis(delay_ms)).await;
+        let held_for = faults.lock().held_for();
+        tokio::time::sleep(Duration::from_millis(delay_ms) + held_for).await;
         fate
     }
 

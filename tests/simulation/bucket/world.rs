@@ -66,7 +66,7 @@ pub(crate) struct View {
 pub(crate) struct World {
     random: fastrand::Rng,
     mistake: Option<Mistake>,
-    faults: Arc<Mutex<Faults>>,
+    pub faults: Arc<Mutex<Faults>>,
     bucket: Arc<Bucket>,
     /// Answers at once.
     pub plain: Arc<Bucket>,
@@ -74,6 +74,8 @@ pub(crate) struct World {
     followers: Vec<Replica>,
     tree: Arc<Mutex<Tree>>,
     pub retention_bytes: Option<u64>,
+    /// What the clock of the next leader adds to the true time.
+    pub clock_error_ms: i64,
     /// How far DeleteRecords has deleted.
     pub deleted: i64,
     /// The highest start that the pointer has had, since it was last damaged.
@@ -157,7 +159,8 @@ impl LedLog for Led {
                 let Faults { random, percent, .. } = &mut *self.faults.lock();
                 (random.u64(..200), random.u8(..100) < *percent, random.bool())
             };
-            sleep(Duration::from_millis(delay_ms)).await;
+            let held_for = self.faults.lock().held_for();
+            sleep(Duration::from_millis(delay_ms) + held_for).await;
             let (mut view, mut tree) = (self.view.lock(), self.tree.lock());
             let is_current = tree.leader_epoch == view.leader_epoch && tree.pointer == known;
             if !is_current && self.mistake != Some(Mistake::PointerIsNotFenced) {
@@ -194,8 +197,7 @@ pub(crate) async fn run(
         invariants::always(&mut world).await.map_err(|it| format!("step {step}: {it}"))?;
     }
     world.faults.lock().percent = 0;
-    world.end_transactions();
-    world.commit();
+    world.write(0);
     sleep(Duration::from_secs(30)).await;
     // What has arrived late is found by the next leader, or after a day.
     world.elect(false);
@@ -204,9 +206,7 @@ pub(crate) async fn run(
     invariants::at_rest(&world).await?;
     world.leader.lock().has_ended = true;
     sleep(Duration::from_secs(5)).await;
-    (0..5).for_each(|_| world.produce());
-    world.end_transactions();
-    world.commit();
+    world.write(5);
     world.leader.lock().has_ended = false;
     world.write_tail().await;
     invariants::restorable(&world).await
@@ -216,7 +216,8 @@ impl World {
     fn new(seed: u64, mistake: Option<Mistake>) -> Self {
         let (mut random, objects) = (fastrand::Rng::with_seed(seed), Objects::default());
         let hides_failures = mistake == Some(Mistake::FailedWriteCountsAsDone);
-        let faults = Faults { percent: random.u8(..20), random: random.fork(), hides_failures };
+        let percent = random.u8(..20);
+        let faults = Faults { percent, random: random.fork(), hides_failures, hold: None };
         let faults = Arc::new(Mutex::new(faults));
         let open =
             |faults| Bucket::new(Arc::new(MemoryStore { objects: objects.clone(), faults }), "c");
@@ -228,6 +229,7 @@ impl World {
             followers: vec![Replica::default(); 2],
             tree: Arc::default(),
             began: Instant::now(),
+            clock_error_ms: 0,
             deleted: 0,
             start: 0,
             tail_offset: 0,
@@ -235,6 +237,14 @@ impl World {
             mistake,
             faults,
         }
+    }
+
+    /// Has a leader, and only the faults that its caller arranges.
+    pub(crate) fn calm(seed: u64, retention_bytes: Option<u64>) -> Self {
+        let mut world = Self { retention_bytes, ..Self::new(seed, None) };
+        world.faults.lock().percent = 0;
+        world.lead();
+        world
     }
 
     pub(crate) fn pointer(&self) -> Option<Arc<RemoteLog>> {
@@ -268,12 +278,14 @@ impl World {
             delete_delay_ms: self.random.u64(..2000),
             ..Policy::default()
         };
+        let clock_error_ms = self.clock_error_ms;
         tokio::spawn(async move {
             while led.state().is_some() {
                 let now_ms = began.elapsed().as_millis() as u64;
                 let round = Round {
                     policy,
                     is_due: true,
+                    wall_ms: now_ms as i64 + clock_error_ms,
                     monotonic_ms: now_ms,
                     owned_at_ms: now_ms,
                     ..Round::default()
@@ -301,6 +313,13 @@ impl World {
             }
             _ => {}
         }
+    }
+
+    /// Commits at least so many batches, and leaves no transaction open.
+    pub(crate) fn write(&mut self, batches: usize) {
+        (0..batches).for_each(|_| self.produce());
+        self.end_transactions();
+        self.commit();
     }
 
     fn produce(&mut self) {
@@ -343,7 +362,7 @@ impl World {
             (leader.batches.clone(), leader.high_watermark);
     }
 
-    async fn evict(&mut self) {
+    pub(crate) async fn evict(&mut self) {
         let Some(name) = self.pointer().and_then(|pointer| pointer.manifest.clone()) else {
             return;
         };
@@ -360,7 +379,7 @@ impl World {
         }
     }
 
-    fn delete_records(&mut self) {
+    pub(crate) fn delete_records(&mut self) {
         let (mut view, mut tree) = (self.leader.lock(), self.tree.lock());
         let Some(known) = tree.pointer.as_deref().cloned() else { return };
         let start_offset = (known.start_offset + self.random.i64(1..20)).min(view.log.stable_end());
@@ -373,11 +392,16 @@ impl World {
     }
 
     fn elect(&mut self, is_unclean: bool) {
+        let frozen_for = Duration::from_millis(self.random.u64(..10_000));
+        self.replace_leader(is_unclean, frozen_for);
+    }
+
+    /// The deposed leader learns of it after `frozen_for`.
+    pub(crate) fn replace_leader(&mut self, is_unclean: bool, frozen_for: Duration) {
         if !is_unclean {
             self.follow(0);
         }
         let (deposed, before) = (self.leader.clone(), self.leader.lock().clone());
-        let frozen_for = Duration::from_millis(self.random.u64(..10_000));
         tokio::spawn(async move {
             sleep(frozen_for).await;
             deposed.lock().has_ended = true;

@@ -1,0 +1,138 @@
+//! Bugs that other systems have had, each arranged in a world without other faults.
+
+use std::time::Duration;
+
+use ottla_bucket::archiver::writer::newest_manifest;
+use ottla_bucket::reader::load_manifest;
+use tokio::time::{Instant, sleep};
+
+use crate::invariants;
+use crate::world::{KEY, World};
+
+/// Several times as long as an upload and the delay of deletions.
+const SETTLING: Duration = Duration::from_secs(15);
+const YEAR_MS: i64 = 365 * 24 * 3600 * 1000;
+
+/// Lets simulated time pass, and checks the invariants meanwhile.
+async fn watch(world: &mut World, time: Duration) {
+    let end = Instant::now() + time;
+    while Instant::now() < end {
+        sleep(Duration::from_millis(250)).await;
+        world.leader.lock().pointer = world.pointer();
+        invariants::always(world).await.unwrap();
+    }
+}
+
+/// The next leader finds what has arrived late.
+async fn assert_at_rest(world: &mut World) {
+    world.replace_leader(false, Duration::ZERO);
+    watch(world, SETTLING).await;
+    invariants::at_rest(world).await.unwrap();
+}
+
+/// Holds one request of a leader that uploads, applies retention and deletes, for each of its
+/// requests in turn. Its successor gets no new record.
+async fn replace_leader_at_each_request(held_for: Duration, frozen_for: Duration) {
+    for requests in 0.. {
+        println!("held after {requests} requests");
+        let mut world = World::calm(1, Some(1500));
+        world.write(20);
+        watch(&mut world, SETTLING).await;
+        let start = world.start;
+        world.faults.lock().hold = Some((requests, held_for));
+        world.write(20);
+        let end = Instant::now() + SETTLING;
+        while world.faults.lock().hold.is_some() {
+            if Instant::now() > end {
+                let has_deleted = world.pointer().unwrap().start_offset > start;
+                assert!(requests >= 5 && has_deleted, "the leader has done too little");
+                return;
+            }
+            sleep(Duration::from_millis(1)).await;
+        }
+        world.replace_leader(false, frozen_for);
+        watch(&mut world, SETTLING).await;
+        let pointer = world.pointer().unwrap();
+        assert_eq!(pointer.end_offset, world.leader.lock().log.end(), "the upload is completed");
+        watch(&mut world, frozen_for).await;
+        assert_eq!(world.pointer(), Some(pointer), "the deposed leader commits nothing");
+        assert_at_rest(&mut world).await;
+    }
+}
+
+/// KAFKA-15352, Redpanda 8959 and 10099.
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_is_killed_between_any_two_requests_leaves_no_gap_and_no_object() {
+    replace_leader_at_each_request(Duration::from_secs(3600), Duration::ZERO).await;
+}
+
+/// AutoMQ 765: the successor has deleted the upload by then, as an orphan.
+#[tokio::test(start_paused = true)]
+async fn a_frozen_leader_that_wakes_in_any_request_commits_nothing_and_deletes_nothing_needed() {
+    replace_leader_at_each_request(SETTLING + Duration::from_secs(5), SETTLING).await;
+}
+
+/// KAFKA-15168, KAFKA-16511, KAFKA-16890. Each leader cuts objects of another size.
+#[tokio::test(start_paused = true)]
+async fn leaders_that_alternate_upload_each_offset_once_and_all_objects_go_in_the_end() {
+    let mut world = World::calm(2, None);
+    for _ in 0..8 {
+        world.write(10);
+        watch(&mut world, Duration::from_secs(1)).await;
+        world.evict().await;
+        world.replace_leader(false, Duration::from_secs(1));
+    }
+    assert_at_rest(&mut world).await;
+    let log = world.leader.lock().log.clone();
+    assert_eq!(world.pointer().unwrap().bytes, log.bytes_between(0, log.end()));
+    while world.deleted < log.end() {
+        world.delete_records();
+    }
+    assert_at_rest(&mut world).await;
+    assert_eq!(world.plain.list(&KEY.prefix()).await.unwrap().len(), 1, "only the manifest stays");
+}
+
+/// KAFKA-15479.
+#[tokio::test(start_paused = true)]
+async fn an_object_with_several_epochs_counts_once() {
+    let mut world = World::calm(3, None);
+    for _ in 0..12 {
+        world.write(1);
+        world.replace_leader(false, Duration::ZERO);
+    }
+    let log = world.leader.lock().log.clone();
+    world.retention_bytes = Some(log.bytes_between(0, log.end()));
+    assert_at_rest(&mut world).await;
+    let name = world.pointer().unwrap().manifest.clone().unwrap();
+    let manifest = load_manifest(&world.plain, KEY, &name).await.unwrap();
+    assert!(manifest.extents.len() < manifest.epochs.len(), "{manifest:?}");
+    assert_eq!((manifest.start_offset, Some(manifest.bytes())), (0, world.retention_bytes));
+}
+
+/// KAFKA-15272.
+#[tokio::test(start_paused = true)]
+async fn the_last_record_of_a_topic_that_falls_silent_is_uploaded() {
+    let mut world = World::calm(4, None);
+    for _ in 0..2 {
+        world.write(1);
+        watch(&mut world, SETTLING).await;
+        invariants::at_rest(&world).await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_newest_manifest_is_the_last_leader_s_whatever_the_clocks_say() {
+    let mut world = World::calm(5, None);
+    for error_ms in [10 * YEAR_MS, -10 * YEAR_MS, 0] {
+        world.clock_error_ms = error_ms;
+        world.replace_leader(false, Duration::ZERO);
+        world.write(10);
+        let end = world.leader.lock().log.end();
+        while world.pointer().is_none_or(|pointer| pointer.end_offset < end) {
+            watch(&mut world, Duration::from_millis(1)).await;
+        }
+        let newest = newest_manifest(&world.plain, KEY).await.unwrap();
+        assert_eq!(newest, world.pointer().unwrap().manifest);
+    }
+    assert_at_rest(&mut world).await;
+}
