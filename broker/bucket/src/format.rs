@@ -1,4 +1,4 @@
-//! What is in the objects. Pure.
+//! What is in the objects. No I/O.
 //!
 //! Everything but batches is JSON behind a line of 26 bytes: `ottla`, the format's version, and the
 //! JSON's length and CRC-32C in hexadecimal. Readers ignore fields that they do not know.
@@ -8,11 +8,14 @@ pub mod piece;
 pub mod tail;
 pub mod tree;
 
+use bytes::Bytes;
+use ottla_common::tasks;
 use ottla_protocol::crc32c;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::error::BucketError;
+use crate::limits::BLOCK_BYTES;
 
 const BEGINNING: &str = "ottla 1 ";
 const HEAD_BYTES: usize = 26;
@@ -58,4 +61,16 @@ mod tests {
             assert!(unwrap::<Vec<i32>>("k", &bytes[..position]).is_err());
         }
     }
+}
+
+/// An index or a directory, followed by what it describes.
+fn join(mut head: Vec<u8>, parts: Vec<Bytes>) -> Bytes {
+    let bytes = parts.iter().map(Bytes::len).sum();
+    let copy = move || {
+        head.reserve_exact(bytes);
+        parts.into_iter().for_each(|part| head.extend_from_slice(&part));
+        head.into()
+    };
+    // A full object takes milliseconds, for which this thread's clients would wait.
+    if bytes > BLOCK_BYTES { tasks::block_in_place(copy) } else { copy() }
 }

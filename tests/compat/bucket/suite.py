@@ -62,8 +62,21 @@ def disturbed(rig, read):
         return reading.result()
 
 
+def wake_a_deposed_leader(rig, load, victim):
+    """It freezes in the middle of its uploads, and continues them when its successors have made their own."""
+    rig.minio.proxy.fault, rig.minio.proxy.share = "stall", 1
+    load.until_written(300)
+    victim.pause()
+    rig.minio.proxy.fault = None
+    until(lambda: len(rig.ottla("coordinator", "ls", "/brokers/ids", "--coordinators", rig.coordinators).split()) == 2,
+          "the session has expired", PATIENCE_S)
+    load.until_written(1500)
+    victim.signal(signal.SIGCONT)
+    rig.start()
+
+
 def faults(arguments, base):
-    """Both clients read every record once, while brokers are killed and the bucket misbehaves."""
+    """Both clients read every record once, while brokers are killed or frozen and the bucket misbehaves."""
     with Rig(arguments.ottla, base) as rig:
         rig.start()
         rig.create("tiered", 3, TIERED)
@@ -80,6 +93,8 @@ def faults(arguments, base):
             rig.start()
             load.until_written(100)
             proxy.fault = None
+            if turn % 4 == 3:
+                wake_a_deposed_leader(rig, load, victim)
         load.finish()
         rig.until_evicted("tiered")
         until(lambda: json.loads(rig.ottla("topics", "describe", "tiered", "--offsets", "--json")).get("bucket_bytes"),

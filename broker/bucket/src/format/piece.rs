@@ -180,11 +180,9 @@ impl PieceBuilder {
         for (producer_id, first_offset) in self.aborting {
             self.index.aborted.push(Aborted { producer_id, first_offset, last_offset: i64::MAX });
         }
-        let mut content = super::wrap(&self.index);
-        self.summary.index_bytes = content.len() as u64;
+        let index = super::wrap(&self.index);
+        self.summary.index_bytes = index.len() as u64;
         self.summary.unended = self.unended.into_values().collect();
-        content.reserve_exact(usize::try_from(self.summary.bytes).unwrap_or(0));
-        self.batches.iter().for_each(|batch| content.extend_from_slice(batch));
-        (self.summary, content.into())
+        (self.summary, super::join(index, self.batches))
     }
 }

@@ -79,10 +79,8 @@ impl TailBuilder {
 
     /// The object's key and content.
     pub fn finish(self, broker_id: i32, written_at_ms: i64, nonce: u64) -> (String, Bytes) {
-        let mut content = super::wrap(&self.directory);
-        let name = TailName { written_at_ms, broker_id, directory_bytes: content.len() as u64 };
-        content.reserve_exact(usize::try_from(self.bytes).unwrap_or(0));
-        self.pieces.iter().for_each(|piece| content.extend_from_slice(piece));
-        (name.key(nonce), content.into())
+        let directory = super::wrap(&self.directory);
+        let name = TailName { written_at_ms, broker_id, directory_bytes: directory.len() as u64 };
+        (name.key(nonce), super::join(directory, self.pieces))
     }
 }

@@ -17,13 +17,14 @@ use object_store::client::{
 use object_store::path::Path;
 use object_store::{ClientOptions, GetOptions, ObjectStore as _, ObjectStoreExt as _, RetryConfig};
 use ottla_common::http_client::HttpClient;
+use ottla_common::tasks;
 use ottla_common::tls::{ConnectorOptions, Store};
 use ottla_metadata::config::broker::{CredentialSource, S3Config};
 use parking_lot::Mutex;
 
 use super::{Call, Listed, ObjectStore};
 use crate::error::BucketError;
-use crate::limits::DOWNLOADS_MAX;
+use crate::limits::{BLOCK_BYTES, DOWNLOADS_MAX};
 
 /// Above the largest object.
 const BODY_BYTES_MAX: usize = 1 << 30;
@@ -158,8 +159,14 @@ fn explain(key: &str, error: &object_store::Error) -> BucketError {
 impl ObjectStore for S3Store {
     fn put<'a>(&'a self, key: &'a str, content: Bytes) -> Call<'a, ()> {
         Box::pin(async move {
-            let put = self.client.put(&self.path(key)?, content.into()).await;
-            put.map(drop).map_err(|error| explain(key, &error))
+            let (path, is_large) = (self.path(key)?, content.len() > BLOCK_BYTES);
+            let mut put = std::pin::pin!(self.client.put(&path, content.into()));
+            // The signature covers a hash of the content, which would hold up this thread's clients.
+            let put = std::future::poll_fn(|context| match is_large {
+                true => tasks::block_in_place(|| put.as_mut().poll(context)),
+                false => put.as_mut().poll(context),
+            });
+            put.await.map(drop).map_err(|error| explain(key, &error))
         })
     }
 
