@@ -4,7 +4,8 @@
 //! | module | who | what |
 //! |---|---|---|
 //! | `owner` | all brokers | checks that the bucket is the cluster's; nothing is written before |
-//! | `rounds` | leaders, followers | uploads and retention; eviction |
+//! | `rounds` | leaders | uploads and retention; starts the next two |
+//! | `eviction` | all replicas | removes from the disks what the bucket has |
 //! | `download` | all replicas | fetches back what a topic that is not tiered has only there |
 //! | `backup` | leaders | the newest records, every few seconds |
 //! | `metadata` | the controller | the backup of the tree |
@@ -12,6 +13,7 @@
 
 mod backup;
 mod download;
+mod eviction;
 mod led;
 mod metadata;
 mod owner;
@@ -31,6 +33,7 @@ use ottla_common::cluster_tree::BucketOwner;
 use ottla_common::coordination::client::Client;
 use ottla_common::problems::Problems;
 use ottla_common::shutdown::Shutdown;
+use ottla_common::types::BrokerId;
 use ottla_metadata::config::broker::BucketConfig;
 use ottla_metadata::dynamic_config::DynamicConfig;
 use ottla_metadata::watcher::ImageHandle;
@@ -45,8 +48,6 @@ use crate::replication::replica_manager::ReplicaManager;
 
 /// How long a stopping broker tries to back up its newest records.
 const LAST_BACKUP_TIMEOUT: Duration = Duration::from_secs(2);
-const WITHOUT_BUCKET: &str = "the cluster has a bucket, but this broker has no bucket.url: its \
-                              partitions are not backed up, and no broker evicts records";
 
 /// `None` without `bucket.url`. Sends no request: a bucket that is down must not stop a start.
 pub(crate) fn open_store(config: &BucketConfig) -> Result<Option<Arc<dyn ObjectStore>>, String> {
@@ -55,7 +56,9 @@ pub(crate) fn open_store(config: &BucketConfig) -> Result<Option<Arc<dyn ObjectS
 }
 
 pub(crate) struct Tiering {
+    broker_id: BrokerId,
     pointers: Pointers,
+    replicas: Arc<ReplicaManager>,
     problems: Problems,
     /// `None` without a bucket.
     running: Option<Running>,
@@ -83,21 +86,24 @@ impl Tiering {
             let (backup, metadata) = (Backup::new(&service), MetadataBackup::new(&service));
             Running { service, backup, metadata }
         });
-        Arc::new(Self { pointers, problems: problems.clone(), running })
+        let (broker_id, replicas) = (dynamic.started_with().broker_id, replicas.clone());
+        Arc::new(Self { broker_id, pointers, replicas, problems: problems.clone(), running })
     }
 
-    pub(crate) fn start(&self, background: &Shutdown) {
+    pub(crate) fn start(self: &Arc<Self>, background: &Shutdown) {
         let Some(Running { service, backup, metadata }) = &self.running else {
-            let (image, problems) = (self.pointers.image.clone(), self.problems.clone());
-            return spawn_until_stopped(background, warn_without_bucket(image, problems));
+            return spawn_until_stopped(background, self.clone().warn_without_bucket());
         };
         spawn_until_stopped(background, owner::watch(service.clone()));
         spawn_until_stopped(background, rounds::run(service.clone(), background.clone()));
+        spawn_until_stopped(background, eviction::watch_disks(service.clone()));
         spawn_until_stopped(background, sweep::run(service.clone()));
         if service.config.backs_up {
             spawn_until_stopped(background, backup.clone().run());
             spawn_until_stopped(background, metadata.clone().follow());
             spawn_until_stopped(background, metadata.clone().run());
+        } else {
+            spawn_until_stopped(background, metadata.clone().mark_as_off());
         }
     }
 
@@ -123,54 +129,93 @@ impl Tiering {
     }
 
     pub(crate) fn report(&self) -> BucketReport {
-        let Some(Running { service, backup, metadata }) = &self.running else {
-            let lacks = self.pointers.image.load().remote.owner.is_some();
-            let problems = Vec::from_iter(lacks.then(|| WITHOUT_BUCKET.to_owned()));
-            return BucketReport { problems, ..BucketReport::default() };
-        };
-        let is_controller = service.is_controller();
-        let mut report = BucketReport {
-            url: service.config.url.clone(),
-            backs_up: service.config.backs_up,
-            backup_age_ms: backup.age_ms(),
-            metadata_age_ms: metadata.age_ms().filter(|_| is_controller),
-            is_controller,
-            running_ms: service.running_ms(),
-            problems: service.problems(),
-            ..BucketReport::default()
-        };
-        if is_controller {
-            let image = self.pointers.image.load();
-            let all = image.topics.values().flat_map(|topic| &topic.partitions);
-            let lost = all.filter(|it| it.leader.is_none_or(|id| !image.brokers.contains_key(&id)));
-            report.leaderless_partitions = lost.count();
+        let (mut report, image) = (BucketReport::default(), self.pointers.image.load());
+        report.is_controller = image.controller == Some(self.broker_id);
+        match &self.running {
+            Some(Running { service, backup, metadata }) => {
+                report.url.clone_from(&service.config.url);
+                report.backs_up = service.config.backs_up;
+                report.backup_age_ms = backup.age_ms();
+                report.metadata_age_ms = metadata.age_ms().filter(|_| report.is_controller);
+                (report.running_ms, report.problems) = (service.running_ms(), service.problems());
+            }
+            None => match self.lack_of_bucket() {
+                Some(problem) => report.problems.push(problem),
+                None => return report,
+            },
         }
-        for partition in service.replicas.all().iter().filter(|partition| partition.is_leader()) {
-            let (figures, pointer) = (partition.figures(), partition.pointer());
-            let uploaded = pointer.as_ref().map_or(0, |pointer| pointer.end_offset);
-            let lag = partition.bytes_between(uploaded.max(figures.offsets.start), i64::MAX);
+        for topic in image.topics.values().filter(|_| report.is_controller) {
+            let is_down = |id: &BrokerId| !image.brokers.contains_key(id);
+            let leaders = topic.partitions.iter().map(|partition| partition.leader);
+            report.leaderless_partitions +=
+                leaders.filter(|id| id.as_ref().is_none_or(is_down)).count();
+            let replicas = topic.partitions.iter().flat_map(|partition| &partition.replicas);
+            for _ in replicas.filter(|id| is_down(id)) {
+                report.topics.entry(topic.name.to_string()).or_default().unknown_replicas += 1;
+            }
+        }
+        for partition in self.replicas.all() {
             let name = partition.topic_partition().topic.to_string();
-            report.topics.entry(name).or_default().add(TopicTiers {
-                is_tiered: partition.tiering().is_enabled,
-                partitions: 1,
-                local_bytes: figures.size_bytes,
-                remote_bytes: pointer.map_or(0, |pointer| pointer.bytes),
-                upload_lag_bytes: if service.uploads(partition) { lag } else { 0 },
-                evicted_partitions: partition.has_remote_part().into(),
-            });
+            report.topics.entry(name).or_default().add(self.tiers(&partition));
         }
         report
     }
-}
 
-async fn warn_without_bucket(image: ImageHandle, problems: Problems) {
-    loop {
-        let sentence = || format!("{WITHOUT_BUCKET}. Set it, or remove {}", BucketOwner::PATH);
-        match image.load().remote.owner {
-            Some(_) if problems.set("bucket/none", sentence()) => tracing::warn!("{}", sentence()),
-            Some(_) => {}
-            None => _ = problems.clear("bucket/none"),
+    fn tiers(&self, partition: &Partition) -> TopicTiers {
+        let of_replica = TopicTiers {
+            is_tiered: partition.tiering().is_enabled,
+            evicted_replicas: partition.has_remote_part().into(),
+            ..TopicTiers::default()
+        };
+        if !partition.is_leader() {
+            return of_replica;
         }
-        tokio::time::sleep(Duration::from_secs(10)).await;
+        let (figures, pointer) = (partition.figures(), partition.pointer());
+        let uploaded = pointer.as_ref().map_or(0, |pointer| pointer.end_offset);
+        let lag = partition.bytes_between(uploaded.max(figures.offsets.start), i64::MAX);
+        let uploads = self.service().is_some_and(|service| service.uploads(partition));
+        TopicTiers {
+            partitions: 1,
+            local_bytes: figures.size_bytes,
+            remote_bytes: pointer.map_or(0, |pointer| pointer.bytes),
+            upload_lag_bytes: if uploads { lag } else { 0 },
+            ..of_replica
+        }
+    }
+
+    /// What follows from this broker's having no bucket; `None` if the cluster has none either.
+    fn lack_of_bucket(&self) -> Option<String> {
+        let image = self.pointers.image.load();
+        if image.remote.owner.is_none() && image.remote.logs.is_empty() {
+            return None;
+        }
+        let evicted = self.replicas.all().into_iter().filter(|it| it.has_remote_part());
+        match evicted.map(|partition| partition.topic_partition().clone()).min() {
+            Some(name) => Some(format!(
+                "this broker has no bucket.url, so it cannot serve the records that {name} has \
+                 only in the bucket. Set it"
+            )),
+            None => image.remote.owner.map(|_| {
+                format!(
+                    "the cluster has a bucket, but this broker has no bucket.url: its partitions \
+                     are not backed up, and no broker evicts records. Set it. If no broker is to \
+                     have one, delete the znode {}",
+                    BucketOwner::PATH
+                )
+            }),
+        }
+    }
+
+    async fn warn_without_bucket(self: Arc<Self>) {
+        loop {
+            match self.lack_of_bucket() {
+                Some(sentence) if self.problems.set("bucket/none", &sentence) => {
+                    tracing::warn!("{sentence}");
+                }
+                Some(_) => {}
+                None => _ = self.problems.clear("bucket/none"),
+            }
+            tokio::time::sleep(Duration::from_secs(10)).await;
+        }
     }
 }

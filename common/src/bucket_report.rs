@@ -23,7 +23,7 @@ pub struct BucketReport {
     pub leaderless_partitions: usize,
     /// Why uploads, reads or deletions fail.
     pub problems: Vec<String>,
-    /// The partitions that this broker leads, summed by topic.
+    /// This broker's partitions, summed by topic.
     pub topics: BTreeMap<String, TopicTiers>,
 }
 
@@ -31,14 +31,17 @@ pub struct BucketReport {
 #[serde(default)]
 pub struct TopicTiers {
     pub is_tiered: bool,
+    /// Those that are led.
     pub partitions: u32,
     /// On the leaders' disks.
     pub local_bytes: u64,
     pub remote_bytes: u64,
     /// On the leaders' disks, and in no manifest yet.
     pub upload_lag_bytes: u64,
-    /// The partitions whose leaders have some records only in the bucket.
-    pub evicted_partitions: u32,
+    /// The leaders and followers that have some records only in the bucket.
+    pub evicted_replicas: u32,
+    /// Those on brokers that are down. Only the controller counts them.
+    pub unknown_replicas: u32,
 }
 
 impl TopicTiers {
@@ -48,6 +51,7 @@ impl TopicTiers {
         self.local_bytes = self.local_bytes.saturating_add(other.local_bytes);
         self.remote_bytes = self.remote_bytes.saturating_add(other.remote_bytes);
         self.upload_lag_bytes = self.upload_lag_bytes.saturating_add(other.upload_lag_bytes);
-        self.evicted_partitions = self.evicted_partitions.saturating_add(other.evicted_partitions);
+        self.evicted_replicas = self.evicted_replicas.saturating_add(other.evicted_replicas);
+        self.unknown_replicas = self.unknown_replicas.saturating_add(other.unknown_replicas);
     }
 }

@@ -1,7 +1,9 @@
 //! Tiered storage, the backup and restores, with a folder as the bucket.
 
 mod accidents;
+mod erasure;
 mod lookups;
+mod repairs;
 mod restores;
 mod retention;
 mod rig;

@@ -2,8 +2,10 @@
 //! objects. An [`Archiver`] lives for one leader epoch, and its rounds follow one another.
 
 mod garbage;
+mod repair;
 pub mod writer;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ottla_common::cluster_tree::RemoteLog;
@@ -12,13 +14,13 @@ use tokio::sync::Semaphore;
 use tracing::{info, warn};
 
 use self::garbage::Garbage;
-use self::writer::{ManifestWriter, newest_manifest};
+use self::writer::{ManifestWriter, manifest_names};
 use crate::bucket::Bucket;
 use crate::error::BucketError;
 use crate::format::manifest::Manifest;
 use crate::format::piece::{Chunk, EpochStart, PieceBuilder};
 use crate::limits::{BLOCK_BYTES, OBJECTS_PER_COMMIT_MAX};
-use crate::names::{PartitionKey, Rank};
+use crate::names::{PartitionKey, Rank, TAILS};
 use crate::reader::load_manifest;
 use crate::rules::{self, LocalLog, Policy};
 use crate::store::Call;
@@ -101,7 +103,11 @@ pub struct Archiver {
     opened: Option<Opened>,
     /// When the oldest record that is not uploaded was first seen.
     pending_since_ms: Option<u64>,
+    /// The time of the first round.
+    began_ms: Option<u64>,
     garbage: Garbage,
+    /// The objects that the committed manifest needs, and that are missing or damaged.
+    lost: BTreeSet<String>,
 }
 
 #[derive(Clone)]
@@ -112,20 +118,42 @@ struct Opened {
     /// This archiver has committed it, and begun no other since. Only then is it certain that no
     /// manifest will turn up that needs other objects.
     is_own: bool,
-    /// The pointer's manifest cannot be read. The log has all its records.
+    /// The pointer's manifest cannot be read. The log has all its records that `base` lacks.
     is_lost: bool,
 }
 
 impl Archiver {
     pub fn new(bucket: Arc<Bucket>, uploads: Arc<Semaphore>, key: PartitionKey, seed: u64) -> Self {
         let writer = ManifestWriter::new(bucket.clone(), key, seed);
-        let garbage = Garbage::default();
-        Self { bucket, uploads, writer, opened: None, pending_since_ms: None, garbage }
+        let (opened, pending_since_ms, began_ms, garbage, lost) = Default::default();
+        Self { bucket, uploads, writer, opened, pending_since_ms, began_ms, garbage, lost }
     }
 
     /// The last manifest that was committed or found.
     pub fn committed(&self) -> Option<&Committed> {
         self.opened.as_ref()?.base.as_ref()
+    }
+
+    /// Has the next due round look for lost objects, and upload them again.
+    pub fn look_for_losses(&mut self) {
+        self.garbage.list_again();
+    }
+
+    /// The first lost object whose records the log cannot replace.
+    pub fn loss(&self, log: &dyn LedLog) -> Option<BucketError> {
+        let manifest = &self.committed().filter(|_| !self.lost.is_empty())?.manifest;
+        let whole_from = log.state()?.whole_from;
+        let extent = manifest.extents.iter().find(|extent| self.lost.contains(&extent.object))?;
+        let (first, end) = (extent.base_offset.max(manifest.start_offset), extent.end_offset);
+        (first < whole_from).then(|| {
+            BucketError::Refused(format!(
+                "the object {} with offsets {first} to {} is missing or damaged. Put it back, or \
+                 let a replica lead that still has them. Otherwise \"ottla topics trim\" gives up \
+                 all records before offset {end}",
+                extent.object,
+                end - 1
+            ))
+        })
     }
 
     /// Returns whether more waits to be uploaded at once.
@@ -141,7 +169,16 @@ impl Archiver {
             && round.is_due
             && round.policy.may_delete
         {
-            self.garbage.look(&self.bucket, base, self.writer.rank(), round).await?;
+            if !self.lost.is_empty() {
+                // It may have been put back.
+                self.garbage.list_again();
+            }
+            if let Some(lost) =
+                self.garbage.look(&self.bucket, base, self.writer.rank(), round).await?
+            {
+                self.lost.retain(|object| object.starts_with(TAILS));
+                self.lost.extend(lost);
+            }
             if *is_own {
                 self.garbage.delete(&self.bucket, round).await?;
             }
@@ -165,28 +202,37 @@ impl Archiver {
         follow_log(&mut next, log, &state, pointer.as_deref(), &round)?;
         let policy = &round.policy;
         let remote_end = pointer.as_ref().map_or(0, |it| it.end_offset).max(next.end_offset);
-        let is_rewrite = opened.is_lost
-            || (round.is_due && rules::needs_rewrite(&next, &state, policy, round.wall_ms));
+        // `follow_log` has made it tiered already, if the topic is.
+        let is_tiered = std::mem::replace(&mut next.is_tiered, base.is_tiered);
+        // A single piece from such a log might lack the tombstone for a value in an earlier one.
+        let is_rewrite = (!self.lost.is_empty() && rules::is_less_compacted(&next, &state))
+            || rules::needs_rewrite(&next, &state, policy, round.wall_ms);
         let mut has_more = false;
-        if is_rewrite && policy.uploads && state.stable_end >= remote_end {
-            let is_tiered = next.is_tiered;
-            next = Manifest::empty(key, next.start_offset.max(state.start));
-            next.is_tiered = is_tiered;
+        if (is_rewrite || opened.is_lost) && policy.uploads && state.stable_end >= remote_end {
+            if is_rewrite || opened.base.is_none() {
+                next = Manifest::empty(key, next.start_offset.max(state.start));
+                (next.cleaned_offset, next.rewritten_at_ms) = (state.cleaned, round.wall_ms);
+            }
             while self.upload(log, &mut next, state.stable_end, round).await? {}
             if next.end_offset < remote_end {
                 return Err(BucketError::Outdated);
             }
-            (next.cleaned_offset, next.rewritten_at_ms) = (state.cleaned, round.wall_ms);
+            next.is_tiered = is_tiered;
         } else if opened.is_lost {
             return Ok(false);
-        } else if let Some(until) = self.due_until(log, &state, next.end_offset, &round) {
-            if next.extents.is_empty() {
-                (next.cleaned_offset, next.rewritten_at_ms) = (state.cleaned, round.wall_ms);
+        } else if !is_rewrite {
+            next.is_tiered = is_tiered;
+            has_more = self.repair(log, &state, &mut next, round).await?;
+            if let Some(until) = self.due_until(log, &state, next.end_offset, &round) {
+                if next.extents.is_empty() {
+                    (next.cleaned_offset, next.rewritten_at_ms) = (state.cleaned, round.wall_ms);
+                }
+                has_more |= self.upload(log, &mut next, until, round).await?;
             }
-            has_more = self.upload(log, &mut next, until, round).await?;
         }
         let is_stale = opened.base.as_ref().is_some_and(|base| {
             Some(&base.name) != pointed.as_ref()
+                || self.lost.contains(&key.manifest(&base.name))
                 || base.manifest.leader_epoch < state.unclean_epoch
                 || (!opened.is_own && !self.garbage.is_empty())
         });
@@ -194,6 +240,35 @@ impl Archiver {
         let is_first = opened.base.is_none() && policy.uploads && next.start_offset > 0;
         if next != *base || is_stale || is_first || opened.is_lost {
             self.commit(log, &state, pointer, next, round).await?;
+        }
+        Ok(has_more)
+    }
+
+    /// Returns whether more is left to do.
+    async fn repair(
+        &mut self,
+        log: &dyn LedLog,
+        state: &LocalLog,
+        next: &mut Manifest,
+        round: Round,
+    ) -> Result<bool, BucketError> {
+        let Self { bucket, uploads, writer, began_ms, lost, .. } = self;
+        // Right after a restore, the bucket has enough to do.
+        let led_ms = round.monotonic_ms - *began_ms.get_or_insert(round.monotonic_ms);
+        let leaves_tails = next.uses_tails() && led_ms >= round.policy.object_ms;
+        let uploads_again = !lost.is_empty() && (round.policy.uploads || next.is_tiered);
+        if !round.is_due || !(leaves_tails || uploads_again) {
+            return Ok(false);
+        }
+        let (_slot, mut has_more) = (uploads.acquire().await, false);
+        if leaves_tails {
+            lost.retain(|object| !object.starts_with(TAILS));
+            let object_bytes = round.policy.object_bytes;
+            has_more = repair::leave_tails(bucket, writer, next, object_bytes, lost).await?;
+        }
+        if uploads_again {
+            let local = state.whole_from..state.stable_end;
+            has_more |= repair::upload_again(bucket, writer, log, local, next, lost).await?;
         }
         Ok(has_more)
     }
@@ -207,7 +282,8 @@ impl Archiver {
         pointer: Option<&RemoteLog>,
     ) -> Result<Opened, BucketError> {
         let (key, pointed) = (self.writer.key(), pointer.and_then(|it| it.manifest.clone()));
-        let newest = newest_manifest(&self.bucket, key).await?;
+        let names = manifest_names(&self.bucket, key).await?;
+        let newest = names.last().cloned();
         let rank_of = |name: &Option<String>| name.as_deref().and_then(Rank::of);
         let highest = rank_of(&newest).max(rank_of(&pointed)).unwrap_or_default();
         let mut generation = state.leader_epoch.max(self.writer.rank().generation);
@@ -235,14 +311,41 @@ impl Archiver {
         }
         let start = rules::log_start(state.start, state.is_evicted, pointer);
         if start.is_none_or(|start| start < state.start) {
-            let cause = loss.map_or("the bucket has no manifest".to_owned(), |it| it.to_string());
-            return Err(lacks_records(&cause, state.start));
+            if let Some(pointer) = pointer {
+                opened.base = self.earlier_manifest(&names, state, pointer).await?;
+            }
+            if opened.base.is_none() {
+                let cause = loss.map_or("the bucket has no manifest".into(), |it| it.to_string());
+                return Err(lacks_records(&cause, state.start));
+            }
         }
         if let Some(error) = loss {
             warn!(%error, "uploading the partition again");
             opened.is_lost = true;
         }
         Ok(opened)
+    }
+
+    /// The manifest before the pointer's, if the log has all that it lacks. Only one of the same
+    /// leadership will do: the next may have given up records.
+    async fn earlier_manifest(
+        &self,
+        names: &[String],
+        state: &LocalLog,
+        pointer: &RemoteLog,
+    ) -> Result<Option<Committed>, BucketError> {
+        let pointed = pointer.manifest.as_deref().and_then(Rank::of);
+        let Some(name) = names.iter().rfind(|name| Rank::of(name) < pointed) else {
+            return Ok(None);
+        };
+        let found = match load_manifest(&self.bucket, self.writer.key(), name).await {
+            Err(error) if error.is_loss() => return Ok(None),
+            found => found?,
+        };
+        let fits = found.is_tiered
+            && found.leader_epoch == pointer.leader_epoch
+            && found.end_offset >= state.whole_from;
+        Ok(fits.then(|| Committed { name: name.clone(), manifest: Arc::new(found) }))
     }
 
     /// How far to upload now, if at all.
@@ -266,7 +369,9 @@ impl Archiver {
         if round.is_due && is_awaited && !is_old {
             return Some(round.awaited_offset);
         }
-        (bytes >= round.policy.object_bytes || (round.is_due && is_old)).then_some(state.stable_end)
+        // Tails leave out a log whose cleaner has overtaken them.
+        let is_urgent = bytes >= round.policy.object_bytes || state.cleaned > from;
+        (is_urgent || (round.is_due && is_old)).then_some(state.stable_end)
     }
 
     /// Uploads some objects side by side. Returns whether more are left before `until`.
@@ -330,6 +435,8 @@ impl Archiver {
             (written.start_offset, written.start_epoch) = (moved.start_offset, moved.start_epoch);
         }
         log.commit(current, written).await?;
+        let lost = next.objects().filter(|object| self.lost.contains(*object));
+        self.lost = lost.map(str::to_owned).collect();
         let base = Committed { name: name.clone(), manifest: Arc::new(next) };
         if let Some(before) = self.opened.take().and_then(|opened| opened.base) {
             self.garbage.replace(&before, &base);
@@ -355,7 +462,13 @@ fn follow_log(
         let agreed = rules::agreed_until(next, state, &log.epochs()).min(cut.unwrap_or(i64::MAX));
         // An empty log proves nothing: it may stand for one that is lost.
         if agreed < next.end_offset && (cut.is_some() || state.start < state.end) {
-            warn!(?key, offset = agreed, "dropping records from the bucket that the log gave up");
+            if !next.extents.is_empty() {
+                warn!(
+                    ?key,
+                    offset = agreed,
+                    "dropping records from the bucket that the log gave up"
+                );
+            }
             // The markers of what is open in the log may be among them.
             let decided = state.stable_end.max(state.start);
             next.truncate(if cut.is_some() { agreed } else { agreed.min(decided) });
@@ -400,6 +513,6 @@ fn follow_log(
 fn lacks_records(cause: &str, local_start: i64) -> BucketError {
     BucketError::Refused(format!(
         "records before offset {local_start} were left to the bucket, but {cause}. Put the objects \
-         back; or give the records up, by deleting those before that offset (\"ottla topics trim\")"
+         back. As a last resort, \"ottla topics trim\" gives up all records before that offset"
     ))
 }

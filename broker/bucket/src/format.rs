@@ -30,6 +30,18 @@ pub fn wrap(value: &impl Serialize) -> Vec<u8> {
     [head(&json).as_bytes(), &json].concat()
 }
 
+/// An index or a directory, followed by what it describes.
+fn join(mut head: Vec<u8>, parts: Vec<Bytes>) -> Bytes {
+    let bytes = parts.iter().map(Bytes::len).sum();
+    let copy = move || {
+        head.reserve_exact(bytes);
+        parts.into_iter().for_each(|part| head.extend_from_slice(&part));
+        head.into()
+    };
+    // A full object takes milliseconds, for which this thread's clients would wait.
+    if bytes > BLOCK_BYTES { tasks::block_in_place(copy) } else { copy() }
+}
+
 /// `key` is for the error.
 pub fn unwrap<T: DeserializeOwned>(key: &str, bytes: &[u8]) -> Result<T, BucketError> {
     serde_json::from_slice(checked(key, bytes)?).map_err(|error| BucketError::damaged(key, error))
@@ -61,16 +73,4 @@ mod tests {
             assert!(unwrap::<Vec<i32>>("k", &bytes[..position]).is_err());
         }
     }
-}
-
-/// An index or a directory, followed by what it describes.
-fn join(mut head: Vec<u8>, parts: Vec<Bytes>) -> Bytes {
-    let bytes = parts.iter().map(Bytes::len).sum();
-    let copy = move || {
-        head.reserve_exact(bytes);
-        parts.into_iter().for_each(|part| head.extend_from_slice(&part));
-        head.into()
-    };
-    // A full object takes milliseconds, for which this thread's clients would wait.
-    if bytes > BLOCK_BYTES { tasks::block_in_place(copy) } else { copy() }
 }

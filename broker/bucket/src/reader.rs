@@ -19,6 +19,7 @@ use tokio::time::Instant;
 use crate::bucket::{Bucket, each};
 use crate::cache::{Cache, CacheKey};
 use crate::error::BucketError;
+use crate::format;
 use crate::format::manifest::{Extent, Manifest};
 use crate::format::piece::{Block, Chunk, PieceIndex};
 use crate::limits::{BLOCK_BYTES, DOWNLOADS_MAX, READ_AHEAD_BLOCKS_MAX};
@@ -87,10 +88,29 @@ pub(crate) async fn load_block(
 ) -> Result<Bytes, BucketError> {
     let (object, position) = block_key(extent, &block);
     let bytes = bucket.get(&object, Some(position..position + block.bytes)).await?;
-    match crc32c::checksum(&bytes) == block.crc {
-        true => Ok(bytes),
-        false => Err(BucketError::damaged(&object, format!("wrong checksum at byte {position}"))),
+    check_block(extent, &block, &bytes).map(|()| bytes)
+}
+
+/// An extent's index and all its blocks, in one request.
+pub(crate) async fn load_piece(bucket: &Bucket, extent: &Extent) -> Result<Bytes, BucketError> {
+    let piece = bucket.get(&extent.object, Some(extent.position..extent.end_position())).await?;
+    let part = |from: u64, bytes: u64| {
+        let range = usize::try_from(from).ok().zip(usize::try_from(from + bytes).ok());
+        range.and_then(|(from, end)| piece.get(from..end)).unwrap_or_default()
+    };
+    let index: PieceIndex = format::unwrap(&extent.object, part(0, extent.index_bytes))?;
+    for block in &index.blocks {
+        check_block(extent, block, part(extent.index_bytes + block.position, block.bytes))?;
     }
+    Ok(piece)
+}
+
+fn check_block(extent: &Extent, block: &Block, bytes: &[u8]) -> Result<(), BucketError> {
+    if crc32c::checksum(bytes) == block.crc {
+        return Ok(());
+    }
+    let (object, position) = block_key(extent, block);
+    Err(BucketError::damaged(&object, format!("wrong checksum at byte {position}")))
 }
 
 fn block_key(extent: &Extent, block: &Block) -> CacheKey {
@@ -238,13 +258,17 @@ impl RemoteReader {
                 continue;
             };
             let blocks = blocks_from(&index, offset.max(extent.base_offset));
-            for &block in blocks.iter().take(count) {
+            for &block in blocks {
+                // A block with one large batch counts as several.
+                let size = usize::try_from(block.bytes).unwrap_or(usize::MAX).div_ceil(BLOCK_BYTES);
+                let Some(left) = count.checked_sub(size) else { return };
                 let load = || self.fetch_block(extent, block);
                 if self.blocks.start(&block_key(extent, &block), block.bytes, &load).is_none() {
                     return;
                 }
+                count = left;
             }
-            count = count.saturating_sub(blocks.len().max(1));
+            count = count.saturating_sub(blocks.is_empty().into());
         }
     }
 

@@ -9,7 +9,8 @@ pub mod topic;
 use std::sync::Arc;
 
 use ottla_common::coordination::protocol::{Acl, CreateMode, Op, SnapshotNode, Stat};
-use ottla_common::types::{BrokerId, Zxid};
+use ottla_common::quantities::count_of;
+use ottla_common::types::{BrokerId, Zxid, is_internal_name};
 use ottla_metadata::image::MetadataImage;
 use serde::Serialize;
 
@@ -65,21 +66,53 @@ pub async fn find_cluster(
         (None, [only]) => return Ok(Bucket::new(store, only)),
         (_, []) => "no cluster has used this bucket: check bucket.url and its prefix".to_owned(),
         (Some(id), _) => format!("the bucket has no cluster {id}, but: {}", all.join(", ")),
-        (None, _) => format!("choose one of its clusters with --cluster-id: {}", all.join(", ")),
+        (None, _) => {
+            let mut described = Vec::new();
+            for id in &all {
+                described.push(describe(&Bucket::new(store.clone(), id)).await?);
+            }
+            format!("choose one of its clusters with --cluster-id: {}", described.join("; "))
+        }
     };
     Err(BucketError::Refused(reason))
 }
 
-/// The newest readable backup of the tree, with its incarnation. Adds to `damage` what is wrong
-/// with newer ones.
+/// Enough to tell a cluster from others.
+async fn describe(bucket: &Bucket) -> Result<String, BucketError> {
+    let id = bucket.cluster_id();
+    let Some(found) = load_tree(bucket, &mut Vec::new()).await? else {
+        return Ok(format!("{id} (no backup)"));
+    };
+    let image = image_of(&found.tree.nodes);
+    let mut names: Vec<&str> = image.topics.values().map(|topic| &*topic.name).collect();
+    names.retain(|name| !is_internal_name(name));
+    let example = names.iter().min().map(|name| format!(", such as {name}")).unwrap_or_default();
+    Ok(format!("{id} ({}{example})", count_of(names.len(), "topic")))
+}
+
+/// The newest readable backup of the tree.
+#[derive(Clone, Debug)]
+pub struct NewestTree {
+    pub tree: TreeBackup,
+    pub incarnation: u32,
+    /// The backup was switched off afterwards.
+    pub is_outdated: bool,
+}
+
+/// Adds to `damage` what is wrong with newer backups.
 pub async fn load_tree(
     bucket: &Bucket,
     damage: &mut Vec<String>,
-) -> Result<Option<(TreeBackup, u32)>, BucketError> {
+) -> Result<Option<NewestTree>, BucketError> {
+    let mut is_outdated = false;
     for object in bucket.list(TREE).await?.iter().rev() {
         let Some(rank) = Rank::of(&object.key) else { continue };
-        match bucket.load(&object.key, None).await {
-            Ok(backup) => return Ok(Some((backup, rank.generation.unsigned_abs()))),
+        match bucket.load::<TreeBackup>(&object.key, None).await {
+            Ok(mark) if mark.is_off => is_outdated = true,
+            Ok(tree) => {
+                let incarnation = rank.generation.unsigned_abs();
+                return Ok(Some(NewestTree { tree, incarnation, is_outdated }));
+            }
             Err(error) if error.is_loss() => damage.push(error.to_string()),
             Err(error) => return Err(error),
         }

@@ -16,6 +16,8 @@ pub struct LocalLog {
     pub unclean_epoch: i32,
     /// The first offset on disk.
     pub start: i64,
+    /// The log has lost no record from this offset on.
+    pub whole_from: i64,
     /// Records before it are committed, flushed, and in no open transaction.
     pub stable_end: i64,
     pub end: i64,
@@ -39,7 +41,6 @@ pub struct Policy {
     /// `None` for no limit, and while the clock is not trusted.
     pub retention_ms: Option<i64>,
     pub retention_bytes: Option<u64>,
-    pub delete_retention_ms: i64,
     pub object_bytes: u64,
     pub object_ms: u64,
     pub delete_delay_ms: u64,
@@ -106,17 +107,22 @@ pub fn retained_from(manifest: &Manifest, local_bytes: u64, policy: &Policy, now
     start
 }
 
-/// Whether the backup of a compacted log is to be replaced: it has twice the log's size, it has
-/// kept deleted keys for a day, or the cleaner may have removed a tombstone that it lacks.
-pub fn needs_rewrite(manifest: &Manifest, log: &LocalLog, policy: &Policy, now_ms: i64) -> bool {
-    let may_lack_tombstones = log.cleaned > manifest.end_offset
-        && now_ms.saturating_sub(manifest.written_at_ms) >= policy.delete_retention_ms;
-    let is_old = now_ms.abs_diff(manifest.rewritten_at_ms) >= DAY_MS;
+/// Whether the bucket may have records that compaction has removed from a log that is whole.
+pub fn is_less_compacted(manifest: &Manifest, log: &LocalLog) -> bool {
     log.cleaned > manifest.cleaned_offset
         && !manifest.extents.is_empty()
         && !log.is_evicted
         && !manifest.is_tiered
-        && (manifest.bytes() >= log.bytes.saturating_mul(2) || is_old || may_lack_tombstones)
+}
+
+/// Whether such a backup is to be replaced: it has twice the log's size, it has kept deleted keys
+/// for a day, the cleaner may have removed a tombstone that it lacks, or consumers are about to
+/// read it as a tiered topic.
+pub fn needs_rewrite(manifest: &Manifest, log: &LocalLog, policy: &Policy, now_ms: i64) -> bool {
+    let is_large = manifest.bytes() >= log.bytes.saturating_mul(2);
+    let is_old = now_ms.abs_diff(manifest.rewritten_at_ms) >= DAY_MS;
+    is_less_compacted(manifest, log)
+        && (is_large || is_old || log.cleaned > manifest.end_offset || policy.is_tiered)
 }
 
 /// Whether a restore would have no use for a piece of a tail: the manifest has its records, or an

@@ -2,6 +2,7 @@
 //! running cluster, and may run beside one.
 
 use std::collections::{BTreeSet, HashMap};
+use std::ops::Range;
 
 use ottla_common::cluster_tree::{RemoteLog, TreePath};
 use ottla_common::coordination::client::Client;
@@ -9,7 +10,7 @@ use serde::Serialize;
 
 use crate::bucket::{Bucket, each};
 use crate::error::BucketError;
-use crate::format::manifest::Extent;
+use crate::format::manifest::{Extent, Manifest};
 use crate::limits::REQUESTS_AT_ONCE;
 use crate::names::{PartitionKey, TAILS, TOPICS};
 use crate::reader::{load_block, load_index};
@@ -59,17 +60,24 @@ pub async fn pointers(client: &Client) -> Result<(Vec<RemoteLog>, Vec<String>), 
     Ok((readable, unreadable))
 }
 
-/// `reads_all` downloads all records and compares their checksums.
+/// `reads_all` downloads all records and compares their checksums. A `password` is tried.
 pub async fn verify(
     bucket: &Bucket,
     pointers: &[RemoteLog],
     reads_all: bool,
+    password: Option<&str>,
 ) -> Result<Verification, BucketError> {
     let mut report = Verification::default();
-    let tree = load_tree(bucket, &mut report.problems).await?.map(|(tree, _)| tree);
+    let newest = load_tree(bucket, &mut report.problems).await?;
+    let is_off = newest.as_ref().is_some_and(|newest| newest.is_outdated);
+    let mut tree = newest.filter(|_| !is_off).map(|newest| newest.tree);
+    let unsealed = tree.as_mut().zip(password).map(|(tree, password)| tree.unseal(password));
+    report.problems.extend(unsealed.and_then(Result::err).map(|error| error.to_string()));
     report.metadata_at_ms = tree.as_ref().map(|tree| tree.taken_at_ms);
     let image = tree.map(|tree| image_of(&tree.nodes));
-    let (all_tails, damaged) = tails::load(bucket, tails::list(bucket).await?).await?;
+    // What a backup has left before it was switched off promises nothing.
+    let names = if is_off { Vec::new() } else { tails::list(bucket).await? };
+    let (all_tails, damaged) = tails::load(bucket, names).await?;
     report.problems.extend(damaged.iter().map(ToString::to_string));
     let pieces = tails::by_partition(&all_tails);
     let listed = [bucket.list(TOPICS).await?, bucket.list(TAILS).await?].concat();
@@ -138,6 +146,24 @@ pub async fn verify(
     Ok(report)
 }
 
+/// Fails unless the bucket has a manifest, and the objects for these offsets in their full length.
+pub async fn check_present(
+    bucket: &Bucket,
+    name: &str,
+    manifest: &Manifest,
+    offsets: Range<i64>,
+) -> Result<(), BucketError> {
+    bucket.get(&manifest.key().manifest(name), Some(0..1)).await?;
+    let extents = manifest.extents_from(offsets.start).iter();
+    let extents: Vec<_> = extents.take_while(|extent| extent.base_offset < offsets.end).collect();
+    // In steps, so that a bucket that is down is not asked for each.
+    for extents in extents.chunks(8) {
+        let jobs = extents.iter().map(|it| Box::pin(check(bucket, it, None, false)) as _).collect();
+        each::<Result<(), _>>(jobs).await.into_iter().collect::<Result<(), _>>()?;
+    }
+    Ok(())
+}
+
 /// `size` is the object's in a listing, which may have missed a new one.
 async fn check(
     bucket: &Bucket,
@@ -145,7 +171,7 @@ async fn check(
     size: Option<u64>,
     reads_all: bool,
 ) -> Result<(), BucketError> {
-    let end = extent.position + extent.index_bytes + extent.bytes;
+    let end = extent.end_position();
     if size.is_none_or(|size| size < end) {
         bucket.get(&extent.object, Some(end.saturating_sub(1)..end)).await?;
     }

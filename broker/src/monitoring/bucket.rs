@@ -31,14 +31,15 @@ pub(super) fn gauges(parts: &Parts) -> Vec<GaugeFigure> {
             report.problems.len() as f64,
         ),
     ];
-    // A backup that was never complete is at least as old as the process.
-    let seconds = |age_ms: Option<u64>| age_ms.unwrap_or(service.running_ms()) as f64 / 1000.0;
+    let seconds = |age_ms: Option<u64>| age_ms.map_or(f64::INFINITY, |ms| ms as f64 / 1000.0);
     if report.backs_up {
-        let help = "Time since the bucket had all committed records of the led partitions";
+        let help = "Time since the bucket had all committed records of the led partitions; \
+                    infinite if that is not known";
         gauges.push(("bucket_backup_age_seconds", help, seconds(report.backup_age_ms)));
     }
     if report.backs_up && report.is_controller {
-        let help = "Time since the bucket had all of the cluster's metadata";
+        let help = "Time since the bucket had all of the cluster's metadata; infinite if that \
+                    is not known";
         gauges.push(("bucket_metadata_age_seconds", help, seconds(report.metadata_age_ms)));
     }
     gauges

@@ -189,7 +189,10 @@ async fn add(tails: &mut Tails<'_>, partition: &Arc<Partition>, cursor: Cursor) 
     }
     let log_start_offset = partition.log_start_offset();
     let from = cursor.offset.max(uploaded.map_or(0, |it| it.end_offset)).max(log_start_offset);
-    let can_follow = service.uploads(partition) && !partition.is_stalled() && from >= state.start;
+    // Behind the cleaner, a piece might lack the tombstone for a value that the bucket has.
+    let can_follow = service.uploads(partition)
+        && !partition.is_stalled()
+        && from >= state.start.max(state.cleaned);
     if from >= state.stable_end || !can_follow || led.bytes_from(from) > BACKLOG_BYTES_MAX {
         return from;
     }

@@ -11,14 +11,13 @@ use ottla_common::tasks;
 use ottla_protocol::record_batch::batches;
 use ottla_storage::log::tier::{EarlierRecords, ProducerSeed};
 
+use super::eviction::spare_bytes;
 use crate::replication::partition::Partition;
 
 /// About the size of the segments that are made.
 const SEGMENT_BYTES: u64 = 32 << 20;
 /// The indexes of a segment hold offsets below 2^31, relative to its first.
 const SEGMENT_OFFSETS_MAX: i64 = 1 << 30;
-/// Downloads leave this much of a disk, or a tenth of a small one, to new records.
-const FREE_BYTES_MIN: u64 = 2 << 30;
 
 pub(super) fn is_wanted(partition: &Partition) -> bool {
     partition.has_remote_part()
@@ -33,14 +32,6 @@ pub(super) async fn step(partition: &Arc<Partition>) -> Result<bool, BucketError
         return Ok(false);
     }
     let (manifest, figures) = (partition.manifest().await?, partition.figures());
-    let volume =
-        tasks::block_in_place(|| figures.dir.file_system().volume_bytes(figures.dir.path()));
-    if volume.is_ok_and(|(total, free)| free < FREE_BYTES_MIN.min(total / 10)) {
-        return Err(BucketError::Refused(format!(
-            "{} is almost full",
-            figures.dir.path().display()
-        )));
-    }
     let (end_offset, mut bytes) = (figures.offsets.start, 0);
     let mut base_offset = end_offset;
     for extent in manifest.extents.iter().rev().filter(|extent| extent.base_offset < end_offset) {
@@ -48,6 +39,10 @@ pub(super) async fn step(partition: &Arc<Partition>) -> Result<bool, BucketError
             break;
         }
         (base_offset, bytes) = (extent.base_offset, bytes + extent.bytes);
+    }
+    if tasks::block_in_place(|| spare_bytes(&figures.dir)).is_some_and(|spare| spare <= bytes) {
+        let dir = figures.dir.path().display();
+        return Err(BucketError::Refused(format!("the disk of {dir} is nearly full: make room")));
     }
     let start = partition.log_start_offset();
     let base_offset = base_offset.max(start).max(end_offset - SEGMENT_OFFSETS_MAX);

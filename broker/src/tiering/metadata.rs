@@ -7,6 +7,7 @@ use std::time::Duration;
 use ottla_bucket::error::BucketError;
 use ottla_bucket::format::tree::{Nodes, TreeBackup, is_backed_up};
 use ottla_bucket::names::{Rank, TREE, tree_key};
+use ottla_bucket::restore::load_tree;
 use ottla_common::clock::{monotonic_ms, wall_time_ms};
 use ottla_common::cluster_tree::ClusterId;
 use ottla_common::coordination::protocol::ChangeKind;
@@ -102,6 +103,38 @@ impl MetadataBackup {
             .note("metadata", failure.map(|it| format!("cannot back up the metadata: {it}")));
     }
 
+    /// Instead of [`MetadataBackup::run`]. An earlier backup must not pass for a current one.
+    pub(super) async fn mark_as_off(self: Arc<Self>) {
+        let (service, mut is_marked) = (&self.service, false);
+        loop {
+            service.until_owned().await;
+            if !service.is_controller() {
+                is_marked = false;
+            } else if !is_marked {
+                // The check of the owner reports a bucket that fails.
+                is_marked = self.write_mark().await.is_ok();
+            }
+            tokio::time::sleep(Duration::from_millis(service.config.backup_interval_ms)).await;
+        }
+    }
+
+    async fn write_mark(&self) -> Result<(), BucketError> {
+        let (bucket, now_ms) = (&self.service.bucket, wall_time_ms());
+        let incarnation = self.service.ownership().ok_or(BucketError::Outdated)?.incarnation;
+        if load_tree(bucket, &mut Vec::new()).await?.is_none_or(|it| it.is_outdated) {
+            return Ok(());
+        }
+        let mark = TreeBackup { taken_at_ms: now_ms, is_off: true, ..TreeBackup::default() };
+        let sequence = now_ms.unsigned_abs().max(self.last_sequence().await?.saturating_add(1));
+        let key = tree_key(incarnation, sequence, fastrand::u64(..));
+        bucket.put(&key, ottla_bucket::format::wrap(&mark).into()).await
+    }
+
+    async fn last_sequence(&self) -> Result<u64, BucketError> {
+        let all = self.service.bucket.list(TREE).await?;
+        Ok(all.iter().filter_map(|it| Some(Rank::of(&it.key)?.sequence)).max().unwrap_or(0))
+    }
+
     async fn back_up(&self) -> Result<(), BucketError> {
         let (service, mut written) = (&*self.service, self.written.lock().await);
         let (began_at_ms, client) = (monotonic_ms(), &service.pointers.client);
@@ -126,14 +159,7 @@ impl MetadataBackup {
             // The order must not depend on the clocks of controllers.
             let last = match written.take() {
                 Some(written) => written.sequence,
-                None => {
-                    let all = service.bucket.list(TREE).await?;
-                    all.iter()
-                        .filter_map(|it| Rank::of(&it.key))
-                        .map(|it| it.sequence)
-                        .max()
-                        .unwrap_or(0)
-                }
+                None => self.last_sequence().await?,
             };
             let (now_ms, password) = (wall_time_ms(), service.config.backup_password.clone());
             let sequence = now_ms.unsigned_abs().max(last.saturating_add(1));

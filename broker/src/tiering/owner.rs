@@ -58,7 +58,8 @@ async fn check(service: &Service) -> Result<BucketOwner, BucketError> {
     owners::check(&service.bucket, owner).await.map(|()| owner)
 }
 
-/// The first broker writes its bucket into the tree. One that the cluster has used keeps its owner.
+/// The first broker writes its bucket into the tree. One that the cluster has used keeps its owner,
+/// unless it has been restored: the lost cluster has the same ID as the restored one.
 async fn claim(service: &Service) -> Result<BucketOwner, BucketError> {
     let (client, path) = (&service.pointers.client, BucketOwner::PATH.to_owned());
     let node = client.get(&path).await?;
@@ -66,6 +67,15 @@ async fn claim(service: &Service) -> Result<BucketOwner, BucketError> {
         return Ok(owner);
     }
     let owner = match owners::list(&service.bucket).await?.pop() {
+        Some(owner) if owner.incarnation > 0 => {
+            let verb = if node.is_some() { "set" } else { "create" };
+            let value = String::from_utf8_lossy(&owner.encode()).into_owned();
+            return Err(BucketError::Refused(format!(
+                "a cluster was restored from this bucket, and the znode {path} does not say that \
+                 it is this one. Two clusters would delete each other's objects. Only if this \
+                 cluster was restored last, run: ottla coordinator {verb} {path} '{value}'"
+            )));
+        }
         Some(owner) => owner,
         None => owners::add(&service.bucket, 0).await?,
     };

@@ -17,9 +17,9 @@ use ottla_storage::log::tier::RetentionLimits;
 use tokio::sync::{Mutex, Semaphore};
 use tracing::warn;
 
-use super::download;
 use super::led::Led;
 use super::service::{Service, spawn_until_stopped};
+use super::{download, eviction};
 use crate::replication::partition::Partition;
 
 const TICK_MAX_MS: u64 = 1000;
@@ -33,14 +33,23 @@ struct Job {
     partition: Arc<Partition>,
     archiving: Arc<Mutex<Archiving>>,
     downloading: Arc<Mutex<()>>,
-    /// Why the last upload or eviction has failed, and the last download.
-    failures: parking_lot::Mutex<[Option<BucketError>; 2]>,
+    /// By [`Work`].
+    failures: parking_lot::Mutex<[Option<BucketError>; 3]>,
+}
+
+#[derive(Clone, Copy)]
+enum Work {
+    Uploads,
+    Downloads,
+    Objects,
 }
 
 #[derive(Default)]
 struct Archiving {
     archiver: Option<Archiver>,
     due_at_ms: u64,
+    /// The log start offset when the last round began.
+    start: i64,
     /// The leader epoch of the last round, if this broker led.
     led_in: Option<i32>,
 }
@@ -109,9 +118,14 @@ async fn settle_starts(service: &Service, mut all: Vec<Arc<Partition>>) {
 }
 
 fn report(service: &Service, jobs: &HashMap<PartitionKey, Arc<Job>>) {
-    for (place, work, verb) in [(0, "uploads", "upload or evict"), (1, "downloads", "download")] {
+    for (kind, work, verb) in [
+        (Work::Uploads, "uploads", "upload or evict"),
+        (Work::Downloads, "downloads", "download"),
+        (Work::Objects, "objects", "serve all of"),
+    ] {
         let failure = |job: &'_ Arc<Job>| {
-            Some((job.partition.topic_partition().clone(), job.failures.lock()[place].clone()?))
+            let error = job.failures.lock()[kind as usize].clone()?;
+            Some((job.partition.topic_partition().clone(), error))
         };
         let failed: BTreeMap<TopicPartition, BucketError> =
             jobs.values().filter_map(failure).collect();
@@ -138,8 +152,9 @@ impl Job {
         Arc::new(Self { partition, archiving, downloading, failures })
     }
 
-    fn note(&self, place: usize, result: Result<(), BucketError>) {
-        self.failures.lock()[place] = result.err().filter(|error| *error != BucketError::Outdated);
+    fn note(&self, work: Work, result: Result<(), BucketError>) {
+        self.failures.lock()[work as usize] =
+            result.err().filter(|error| *error != BucketError::Outdated);
     }
 
     fn start_archiving(
@@ -153,23 +168,29 @@ impl Job {
         let (leadership, pointer) = (partition.leadership(), partition.pointer());
         if archiving.led_in != leadership {
             *archiving = Archiving { led_in: leadership, ..Archiving::default() };
-            self.note(0, Ok(()));
+            self.note(Work::Uploads, Ok(()));
+            self.note(Work::Objects, Ok(()));
         }
-        let is_due = now_ms >= archiving.due_at_ms;
-        let is_full = || {
+        let is_due = now_ms >= archiving.due_at_ms || eviction::is_urgent(service, partition);
+        let start = partition.log_start_offset();
+        // A restore must bring back neither deleted records nor keys whose tombstones have gone.
+        let cannot_wait = || {
             let uploaded = pointer.as_ref().map_or(0, |pointer| pointer.end_offset);
-            service.uploads(partition)
-                && partition.bytes_between(uploaded, i64::MAX) >= service.config.object_bytes
+            let is_full =
+                partition.bytes_between(uploaded, i64::MAX) >= service.config.object_bytes;
+            let is_overtaken = partition.figures().offsets.cleaned > uploaded;
+            start > archiving.start || (service.uploads(partition) && (is_full || is_overtaken))
         };
         let leads = leadership.is_some()
             && (service.uploads(partition) || pointer.is_some() || partition.starts_in_bucket());
         let has_work = match is_due {
             true => leads || partition.tiering().is_enabled,
-            false => leads && is_full(),
+            false => leads && cannot_wait(),
         };
         if !has_work || partition.is_stalled() {
             return;
         }
+        archiving.start = start;
         let (job, service, busy) = (self.clone(), service.clone(), busy.clone());
         spawn_until_stopped(background, async move {
             let (mut is_due, mut result) = (is_due, Ok(()));
@@ -182,7 +203,12 @@ impl Job {
                 }
                 if is_due {
                     archiving.due_at_ms = monotonic_ms() + service.config.task_interval_ms;
-                    result = job.evict(&service).await;
+                    result = eviction::evict(&service, &job.partition).await;
+                    if let Some(archiver) = &mut archiving.archiver
+                        && result.as_ref().is_err_and(BucketError::is_loss)
+                    {
+                        archiver.look_for_losses();
+                    }
                 }
                 if step != Ok(true) {
                     // What has failed is tried again soon.
@@ -190,35 +216,11 @@ impl Job {
                         archiving.due_at_ms =
                             archiving.due_at_ms.min(monotonic_ms() + 5 * TICK_MAX_MS);
                     }
-                    return job.note(0, step.and(result));
+                    return job.note(Work::Uploads, step.and(result));
                 }
                 is_due = true;
             }
         });
-    }
-
-    fn may_delete(&self, service: &Service) -> bool {
-        !service.pointers.image.load().flaws.affect(&self.partition.topic_partition().topic)
-    }
-
-    fn limits(service: &Service, retention_ms: i64, retention_bytes: i64) -> RetentionLimits {
-        let by_age = retention_ms >= 0 && service.replicas.logs().clock().is_trusted();
-        RetentionLimits {
-            max_age_ms: by_age.then_some(retention_ms),
-            max_bytes: u64::try_from(retention_bytes).ok(),
-        }
-    }
-
-    /// These hold with an empty `cleanup.policy` too, since an eviction deletes no record.
-    fn local_limits(&self, service: &Service) -> RetentionLimits {
-        let tiering = self.partition.tiering();
-        match self.partition.figures().dir.space().is_short() {
-            // Evicting early is better than refusing records.
-            true => RetentionLimits { max_age_ms: None, max_bytes: Some(0) },
-            false => {
-                Self::limits(service, tiering.local_retention_ms, tiering.local_retention_bytes)
-            }
-        }
     }
 
     async fn archive(
@@ -232,7 +234,7 @@ impl Job {
             (&self.partition, service.ownership().ok_or(BucketError::Outdated)?);
         let (config, tiering) = (partition.log_config(), partition.tiering());
         let retention = match config.cleanup_delete {
-            true => Self::limits(service, config.retention_ms, config.retention_bytes),
+            true => service.limits(config.retention_ms, config.retention_bytes),
             false => RetentionLimits { max_age_ms: None, max_bytes: None },
         };
         let led = Led { partition, leader_epoch, pointers: &service.pointers, retention };
@@ -240,10 +242,9 @@ impl Job {
             is_tiered: tiering.is_enabled,
             uploads: service.uploads(partition),
             deletes_on_disable: tiering.deletes_on_disable && !tiering.downloads_on_disable,
-            may_delete: self.may_delete(service),
+            may_delete: service.may_delete(partition),
             retention_ms: retention.max_age_ms,
             retention_bytes: retention.max_bytes,
-            delete_retention_ms: config.delete_retention_ms,
             object_bytes: service.config.object_bytes,
             object_ms: service.config.object_ms,
             delete_delay_ms: service.config.delete_delay_ms,
@@ -253,8 +254,9 @@ impl Job {
             partition.flush_committed();
         }
         if is_due && tiering.is_enabled {
-            let expired =
-                tasks::block_in_place(|| partition.start_within(self.local_limits(service)));
+            let expired = tasks::block_in_place(|| {
+                partition.start_within(eviction::local_limits(service, partition))
+            });
             let stable_end = led.state().map_or(0, |state| state.stable_end);
             let ends = [expired, partition.active_base_offset()].into_iter();
             awaited_offset = ends.filter(|end| *end <= stable_end).max().unwrap_or(0);
@@ -273,6 +275,7 @@ impl Job {
             Archiver::new(bucket, slots, partition.key(), fastrand::u64(..))
         });
         let has_more = archiver.round(&led, round).await?;
+        self.note(Work::Objects, archiver.loss(&led).map_or(Ok(()), Err));
         let Some(committed) = archiver.committed() else { return Ok(has_more) };
         partition.note_manifest(committed);
         match partition.first_lost_offset(committed.manifest.end_offset).filter(|_| policy.uploads)
@@ -285,25 +288,6 @@ impl Job {
         }
     }
 
-    /// Leaders and followers alike, each by the manifest that it finds in its own bucket.
-    async fn evict(&self, service: &Service) -> Result<(), BucketError> {
-        let (partition, limits) = (self.partition.clone(), self.local_limits(service));
-        let local_start = partition.figures().offsets.start;
-        let may_evict = partition.tiering().is_enabled
-            && partition.pointer().is_some_and(|it| it.is_tiered && it.end_offset > local_start)
-            && !partition.log_config().cleanup_compact
-            && self.may_delete(service)
-            && service.ownership().is_some()
-            && service.pointers.image.load().remote.brokers_without.is_empty();
-        if !may_evict || tasks::block_in_place(|| partition.start_within(limits)) <= local_start {
-            return Ok(());
-        }
-        let manifest = partition.manifest().await?;
-        let evicted = tasks::spawn_blocking(move || partition.evict(&manifest, limits)).await;
-        let evicted = evicted.map_err(|_| BucketError::Outdated)?;
-        evicted.map(drop).map_err(|error| BucketError::Unavailable(error.to_string()))
-    }
-
     fn start_download(
         self: &Arc<Self>,
         service: &Service,
@@ -311,8 +295,8 @@ impl Job {
         background: &Shutdown,
     ) {
         // While the configs are in doubt, the topic may well be tiered.
-        if !download::is_wanted(&self.partition) || !self.may_delete(service) {
-            return self.note(1, Ok(()));
+        if !download::is_wanted(&self.partition) || !service.may_delete(&self.partition) {
+            return self.note(Work::Downloads, Ok(()));
         }
         let Ok(downloading) = self.downloading.clone().try_lock_owned() else { return };
         let (job, slots) = (self.clone(), slots.clone());
@@ -322,7 +306,7 @@ impl Job {
                 let _slot = slots.acquire().await;
                 let step = download::step(&job.partition).await;
                 let has_more = step == Ok(true);
-                job.note(1, step.map(drop));
+                job.note(Work::Downloads, step.map(drop));
                 if !has_more {
                     return;
                 }

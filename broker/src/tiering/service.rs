@@ -1,5 +1,6 @@
 //! What the tasks of a broker with a bucket share.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,6 +13,8 @@ use ottla_common::shutdown::Shutdown;
 use ottla_common::types::{BrokerId, TRANSACTION_STATE};
 use ottla_metadata::config::broker::BucketConfig;
 use ottla_metadata::dynamic_config::DynamicConfig;
+use ottla_storage::log::tier::RetentionLimits;
+use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 use tracing::{info, warn};
 
@@ -40,6 +43,8 @@ pub(crate) struct Service {
     pub(super) upload_slots: Arc<Semaphore>,
     /// `None` while nothing may be written.
     pub(super) ownership: watch::Sender<Option<Ownership>>,
+    /// The log directories.
+    pub(super) nearly_full: Mutex<Vec<PathBuf>>,
     started_at_ms: u64,
     /// The broker's, and those of the bucket alone.
     problems: [Problems; 2],
@@ -68,6 +73,7 @@ impl Service {
             remote,
             upload_slots: Arc::new(Semaphore::new(UPLOADS_MAX)),
             ownership: watch::Sender::new(None),
+            nearly_full: Mutex::default(),
             started_at_ms: monotonic_ms(),
             problems: [problems.clone(), Problems::default()],
         })
@@ -77,7 +83,7 @@ impl Service {
         self.remote.reader.cached_bytes()
     }
 
-    pub(crate) fn running_ms(&self) -> u64 {
+    pub(super) fn running_ms(&self) -> u64 {
         monotonic_ms().saturating_sub(self.started_at_ms)
     }
 
@@ -104,6 +110,19 @@ impl Service {
         match partition.tiering() {
             tiering if tiering.is_enabled => !tiering.is_copy_disabled,
             _ => self.is_backed_up(partition),
+        }
+    }
+
+    /// False while the topic's configs are in doubt.
+    pub(super) fn may_delete(&self, partition: &Partition) -> bool {
+        !self.pointers.image.load().flaws.affect(&partition.topic_partition().topic)
+    }
+
+    pub(super) fn limits(&self, retention_ms: i64, retention_bytes: i64) -> RetentionLimits {
+        let by_age = retention_ms >= 0 && self.replicas.logs().clock().is_trusted();
+        RetentionLimits {
+            max_age_ms: by_age.then_some(retention_ms),
+            max_bytes: u64::try_from(retention_bytes).ok(),
         }
     }
 

@@ -13,6 +13,18 @@ use serde::Serialize;
 /// A backup that is older than this counts as a problem.
 const BACKUP_AGE_MAX_MS: u64 = 5 * 60_000;
 
+/// Where the records of a topic are.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Storage {
+    Tiered,
+    /// It is not tiered, but some replica has yet to fetch records from the bucket.
+    Downloading,
+    /// Every replica has all records on its disk.
+    Local,
+    /// It is not tiered, and a replica that has not answered may need the bucket.
+    Unknown,
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct BucketStatus {
     /// `None` if no broker that has answered has a bucket.
@@ -52,6 +64,17 @@ impl BucketStatus {
         (tiers.partitions as usize == partitions).then_some(tiers.remote_bytes)
     }
 
+    pub fn storage(&self, tiers: &TopicTiers) -> Storage {
+        match tiers {
+            TopicTiers { is_tiered: true, .. } => Storage::Tiered,
+            TopicTiers { evicted_replicas: 1.., .. } => Storage::Downloading,
+            TopicTiers { unknown_replicas: 0, .. } if self.silent_brokers.is_empty() => {
+                Storage::Local
+            }
+            _ => Storage::Unknown,
+        }
+    }
+
     fn of(reports: Vec<(i32, Option<BucketReport>)>) -> Self {
         let (mut status, mut ages) = (Self::default(), Vec::new());
         let mut metadata_age_ms = None;
@@ -86,6 +109,8 @@ impl BucketStatus {
                 status.topics.entry(name).or_default().add(tiers);
             }
         }
+        // Zeros would say that they are empty.
+        status.topics.retain(|_, tiers| tiers.partitions > 0);
         let ages: Option<Vec<u64>> = ages.into_iter().chain([metadata_age_ms]).collect();
         let ages = ages.filter(|_| status.leaderless_partitions == 0);
         status.backup_age_ms = ages.and_then(|ages| ages.into_iter().max());

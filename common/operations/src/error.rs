@@ -39,7 +39,8 @@ pub enum OperationError {
     NoOtherBroker(TopicPartition),
     #[error(
         "broker {broker} is down, and {} of its partitions have no leader to copy from: {}; start \
-         it again, or delete these topics",
+         it again (after a restore from a bucket: any empty broker with its ID), or delete these \
+         topics",
         .partitions.len(),
         first_names(.partitions)
     )]

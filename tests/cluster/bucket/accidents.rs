@@ -59,7 +59,7 @@ async fn a_missing_or_changed_object_is_an_error_and_never_a_skip() {
             }
             rig.has_problem(words).await
         });
-        assert_eq!(verify(&*rig.bucket().await, &[], true).await.unwrap().problems.len(), 1);
+        assert_eq!(verify(&*rig.bucket().await, &[], true, None).await.unwrap().problems.len(), 1);
     }
     std::fs::write(&object, content).unwrap();
     rig.assert_whole().await;

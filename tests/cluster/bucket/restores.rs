@@ -15,6 +15,7 @@ use ottla_bucket::{owners, tails};
 use ottla_client::admin::NewPartitions;
 use ottla_client::cluster::Isolation;
 use ottla_client::producer::{Producer, ProducerOptions, ProducerRecord};
+use ottla_common::cluster_tree::BucketOwner;
 use ottla_common::types::{BrokerId, TopicPartition};
 use ottla_protocol::records::{BatchBuilder, BatchOptions};
 
@@ -23,7 +24,7 @@ use super::rig::{Rig, TIERED, TOPIC, files, first, time_of, until};
 const KEEPS_OBJECTS: &str = "bucket.delete.delay.ms=600000";
 const ALLOW_LOSS: RestoreOptions = RestoreOptions { password: None, allow_loss: true };
 
-async fn lose_all_machines(rig: &mut Rig) {
+pub(super) async fn lose_all_machines(rig: &mut Rig) {
     for id in rig.brokers.ids().collect::<Vec<_>>() {
         rig.brokers.stop_broker(id).await.unwrap();
         std::fs::remove_dir_all(rig.brokers.folder(id)).unwrap();
@@ -31,11 +32,11 @@ async fn lose_all_machines(rig: &mut Rig) {
     rig.brokers.restart_coordinator(|folder| Ok(std::fs::remove_dir_all(folder)?)).await.unwrap();
 }
 
-async fn restore(rig: &Rig) -> Result<RestoreReport, BucketError> {
+pub(super) async fn restore(rig: &Rig) -> Result<RestoreReport, BucketError> {
     cluster::restore(&rig.bucket().await, &rig.tree().await, &RestoreOptions::default()).await
 }
 
-async fn until_backed_up(rig: &Rig, topic: &str, end_offset: i64) {
+pub(super) async fn until_backed_up(rig: &Rig, topic: &str, end_offset: i64) {
     until!({
         let found = cluster::preview(&rig.bucket().await, &RestoreOptions::default()).await;
         found.is_ok_and(|it| {
@@ -104,7 +105,7 @@ async fn a_lost_cluster_comes_back_with_its_records_groups_and_configs() {
     }
     rig.assert_whole().await;
     assert_eq!(rig.consume("tiered").await, tiered);
-    assert_eq!(verify(&*rig.bucket().await, &[], true).await.unwrap().problems, [""; 0]);
+    assert_eq!(verify(&*rig.bucket().await, &[], true, None).await.unwrap().problems, [""; 0]);
     rig.brokers.stop().await;
 }
 
@@ -127,6 +128,8 @@ async fn a_running_cluster_is_not_restored_and_one_that_is_replaced_deletes_noth
     rig.admin.delete_records(&[(first(), 20)]).await.remove(0).1.unwrap();
     rig.produce(20).await;
     assert_eq!((rig.objects(".log"), rig.local_start(1)), (objects, 20));
+    rig.tree().await.delete(BucketOwner::PATH, None).await.unwrap();
+    until!(rig.has_problem("does not say that it is this one").await);
     rig.brokers.stop().await;
     other.brokers.stop().await;
 }
@@ -141,7 +144,7 @@ async fn a_deleted_topic_is_copied_as_of_a_time_and_any_replica_can_lead_it() {
     let (source, name, until_ms) = ("before".to_owned(), TOPIC.to_owned(), Some(time_of(24)));
     let wanted = TopicRestore { source, name, until_ms, object_bytes: 2000 };
     let (bucket, tree) = (rig.bucket().await, rig.tree().await);
-    let copy = topic::restore(&bucket, &tree, &wanted).await.unwrap().remove(0);
+    let copy = topic::restore(&bucket, &tree, &wanted).await.unwrap().partitions.remove(0);
     assert_eq!((copy.end_offset, copy.known_end_offset), (25, 25), "the rest is not missing");
     assert!(topic::restore(&bucket, &tree, &wanted).await.is_err(), "the name is taken");
     rig.committed = numbers[..25].to_vec();
@@ -150,6 +153,54 @@ async fn a_deleted_topic_is_copied_as_of_a_time_and_any_replica_can_lead_it() {
     rig.reconnect().await;
     rig.produce(2).await;
     rig.assert_whole().await;
+    rig.brokers.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_is_complete_only_until_the_earliest_record_that_it_lacks_and_keeps_old_ones() {
+    let mut rig = Rig::start(1, "").await;
+    rig.create(TOPIC, "retention.ms=3000000000000").await.unwrap();
+    for number in [0, 1, 900, 3, 4] {
+        rig.next = number;
+        rig.produce(1).await;
+    }
+    until_backed_up(&rig, TOPIC, 5).await;
+    let (source, name, until_ms) = (TOPIC.to_owned(), "copy".to_owned(), Some(time_of(100)));
+    let wanted = TopicRestore { source, name, until_ms, object_bytes: 2000 };
+    let copy = topic::restore(&rig.bucket().await, &rig.tree().await, &wanted).await.unwrap();
+    let only = &copy.partitions[0];
+    assert_eq!((only.end_offset, only.complete_at_ms), (2, Some(time_of(3) - 1)));
+    assert!(copy.warnings.iter().any(|it| it.contains("out of order")), "{copy:?}");
+    until!(rig.replica(1, "copy").is_some_and(|it| it.log_config().retention_ms == -1));
+    rig.brokers.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_that_was_switched_off_is_not_taken_for_a_current_one() {
+    let mut rig = Rig::start(1, "").await;
+    rig.create("earlier", "retention.ms=-1").await.unwrap();
+    until_backed_up(&rig, "earlier", 0).await;
+    rig.brokers.stop_broker(1).await.unwrap();
+    rig.brokers.set_property("bucket.backup.enable", Some("false"));
+    rig.brokers.start_broker(1).await.unwrap();
+    rig.reconnect().await;
+    rig.create(TOPIC, TIERED).await.unwrap();
+    rig.produce(5).await;
+    rig.until_evicted().await;
+    let (bucket, options) = (rig.bucket().await, RestoreOptions::default());
+    let damage = async || cluster::preview(&bucket, &options).await.unwrap().damage;
+    until!(damage().await.iter().any(|it| it.contains("switched off")));
+    let found = verify(&bucket, &[], true, None).await.unwrap();
+    assert_eq!((found.metadata_at_ms, found.problems.len()), (None, 0));
+    let (source, name) = (TOPIC.to_owned(), "copy".to_owned());
+    let wanted = TopicRestore { source, name, until_ms: None, object_bytes: 2000 };
+    let copy = topic::restore(&bucket, &rig.tree().await, &wanted).await.unwrap();
+    assert_eq!(copy.partitions[0].end_offset, 5);
+
+    rig.brokers.stop_broker(1).await.unwrap();
+    rig.brokers.set_property("bucket.backup.enable", None);
+    rig.brokers.start_broker(1).await.unwrap();
+    until!(damage().await.is_empty());
     rig.brokers.stop().await;
 }
 
@@ -165,6 +216,10 @@ async fn the_backup_of_a_compacted_topic_shrinks_and_is_restored_twice() {
         until_backed_up(&rig, TOPIC, rig.next.into()).await;
         // They were written with more than 50,000 bytes.
         until!(rig.pointer(TOPIC).is_some_and(|pointer| pointer.bytes < 15_000));
+        let (source, name) = (TOPIC.to_owned(), format!("copy-{}", rig.next));
+        let wanted = TopicRestore { source, name, until_ms: Some(time_of(9)), object_bytes: 2000 };
+        let copy = topic::restore(&rig.bucket().await, &rig.tree().await, &wanted).await.unwrap();
+        assert_eq!(copy.partitions[0].complete_at_ms, None, "compaction has taken those values");
         lose_all_machines(&mut rig).await;
         restore(&rig).await.unwrap();
         rig.brokers.start_broker(1).await.unwrap();
@@ -172,7 +227,7 @@ async fn the_backup_of_a_compacted_topic_shrinks_and_is_restored_twice() {
         let left = rig.consume(TOPIC).await;
         assert!(left.is_sorted() && left.ends_with(&Vec::from_iter(rig.next - 5..rig.next)));
     }
-    assert_eq!(verify(&*rig.bucket().await, &[], true).await.unwrap().problems, [""; 0]);
+    assert_eq!(verify(&*rig.bucket().await, &[], true, None).await.unwrap().problems, [""; 0]);
     rig.brokers.stop().await;
 }
 
@@ -221,7 +276,7 @@ async fn the_copy_of_a_topic_avoids_a_cordoned_broker() {
     let (source, name) = (TOPIC.to_owned(), "copy".to_owned());
     let wanted = TopicRestore { source, name, until_ms: None, object_bytes: 2000 };
     let copies = topic::restore(&rig.bucket().await, &rig.tree().await, &wanted).await.unwrap();
-    assert_eq!(copies[0].replicas, [BrokerId(1)]);
+    assert_eq!(copies.partitions[0].replicas, [BrokerId(1)]);
     rig.brokers.stop().await;
 }
 
@@ -242,7 +297,7 @@ async fn the_loss_of_the_last_tail_with_records_is_noticed() {
         bucket.delete(&tail.key).await.unwrap();
     }
 
-    assert_eq!(verify(&bucket, &[], false).await.unwrap().problems.len(), 1);
+    assert_eq!(verify(&bucket, &[], false, None).await.unwrap().problems.len(), 1);
     let refused = restore(&rig).await.unwrap_err();
     assert!(refused.to_string().contains("no manifest or tail has offset 0"), "{refused}");
     let report = cluster::restore(&bucket, &rig.tree().await, &ALLOW_LOSS).await.unwrap();
@@ -282,7 +337,7 @@ async fn a_partition_that_the_metadata_lacks_comes_back_and_such_a_topic_is_name
     rig.admin.set_group_offsets("group", &offsets).await.unwrap().remove(0).1.unwrap();
     until_backed_up(&rig, "__consumer_offsets", 1).await;
     let (bucket, options) = (rig.bucket().await, RestoreOptions::default());
-    let (earlier, _) = load_tree(&bucket, &mut Vec::new()).await.unwrap().unwrap();
+    let earlier = load_tree(&bucket, &mut Vec::new()).await.unwrap().unwrap().tree;
     let more = NewPartitions { topic: TOPIC.to_owned(), total: 2, assignments: None };
     rig.admin.create_partitions(&[more], false).await.unwrap().remove(0).1.unwrap();
     let added = TopicPartition::new(TOPIC, 1);
@@ -359,11 +414,12 @@ async fn refusals_change_nothing_and_a_lost_password_can_be_given_up() {
     assert!(refused.to_string().contains("is running"), "{refused}");
     assert_eq!(owners::list(&bucket).await.unwrap().len(), 1);
 
-    let (mut backup, _) = load_tree(&bucket, &mut Vec::new()).await.unwrap().unwrap();
+    let mut backup = load_tree(&bucket, &mut Vec::new()).await.unwrap().unwrap().tree;
     backup.nodes.insert("/config/users/alice".to_owned(), "{}".to_owned());
     put_newest_tree(&bucket, &TreeBackup::new(backup.nodes, Some("lost"), 0).unwrap()).await;
     let mut options = RestoreOptions { password: Some("new".to_owned()), allow_loss: false };
     assert!(cluster::preview(&bucket, &options).await.is_err());
+    assert_eq!(verify(&bucket, &[], false, Some("new")).await.unwrap().problems.len(), 1);
     options.allow_loss = true;
     assert_eq!(cluster::preview(&bucket, &options).await.unwrap().omitted_secrets, 1);
     rig.brokers.stop().await;
@@ -379,7 +435,7 @@ async fn a_bucket_of_format_1_is_restored() {
     let unpacked = zstd::Decoder::new(std::fs::File::open(packed).unwrap()).unwrap();
     tar::Archive::new(unpacked).unpack(rig.path()).unwrap();
     let (bucket, password) = (rig.bucket().await, Some("fixture".to_owned()));
-    assert_eq!(verify(&bucket, &[], true).await.unwrap().problems, [""; 0]);
+    assert_eq!(verify(&bucket, &[], true, None).await.unwrap().problems, [""; 0]);
     let options = RestoreOptions { password, allow_loss: false };
     cluster::restore(&bucket, &rig.tree().await, &options).await.unwrap();
     rig.brokers.start_broker(1).await.unwrap();

@@ -1,6 +1,7 @@
 //! Records leave the disks, are read from the bucket, expire there, and come back.
 
 use ottla_common::types::BrokerId;
+use ottla_operations::bucket::Storage;
 use ottla_protocol::error_code::ErrorCode;
 
 use super::rig::{Rig, TIERED, TOPIC, files, first, time_of, until};
@@ -74,6 +75,7 @@ async fn deletions_hold_across_elections_and_all_objects_go_in_the_end() {
     // A new topic of the name is unharmed by the purge of the old one.
     let old = rig.leader().topic_id();
     rig.admin.delete_topics(&[TOPIC]).await.unwrap().remove(0).1.unwrap();
+    assert!(rig.admin.deleted_topics(None).await.unwrap()[0].size_bytes > 1000, "in the bucket");
     rig.create(TOPIC, TIERED).await.unwrap();
     rig.admin.purge_deleted_topic(old).await.unwrap();
     rig.reconnect().await;
@@ -110,6 +112,33 @@ async fn tiering_is_switched_off_without_loss() {
     }
     rig.reconnect().await;
     rig.assert_whole().await;
+    rig.brokers.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_topic_is_not_called_local_before_each_replica_has_its_records() {
+    let mut rig = Rig::start(2, "").await;
+    rig.create(TOPIC, TIERED).await.unwrap();
+    rig.produce(20).await;
+    rig.until_evicted().await;
+    let storage = async |rig: &Rig| {
+        let status = rig.status().await;
+        status.topics.get(TOPIC).map(|tiers| status.storage(tiers))
+    };
+    rig.brokers.stop_broker(2).await.unwrap();
+    rig.reconnect().await;
+    rig.alter("remote.storage.enable=false remote.log.download.on.disable=true").await.unwrap();
+    until!(rig.is_local(1, TOPIC));
+    until!(storage(&rig).await == Some(Storage::Unknown));
+    rig.brokers.set_property("bucket.url", None);
+    rig.brokers.start_broker(2).await.unwrap();
+    until!(rig.has_problem("cannot serve the records that orders-0 has only in the bucket").await);
+    until!(storage(&rig).await == Some(Storage::Downloading));
+    rig.brokers.stop_broker(2).await.unwrap();
+    rig.brokers.set_property("bucket.url", rig.path().to_str());
+    rig.brokers.start_broker(2).await.unwrap();
+    until!(storage(&rig).await == Some(Storage::Local));
+    assert_eq!(rig.local_start(2), 0);
     rig.brokers.stop().await;
 }
 

@@ -233,6 +233,20 @@ def full(arguments, base):
         found = [int(value) for value in rig.read("tiered", 1)]
         expect(found == sorted(set(found)) and set(found) >= set(acknowledged), f"read {found}, of {acknowledged}")
 
+        # With a bucket that works, a disk that is nearly full is relieved, whatever the local retention.
+        def local_start():
+            return with_kafka.listed(rig.ports[0], "tiered", -4)[1]
+
+        def is_relieved():
+            usage = shutil.disk_usage(folder)
+            expect(usage.free < usage.total / 11 or write(), "a record was refused")
+            return local_start() > start
+
+        rig.until_evicted("tiered")
+        rig.ottla("configs", "set", "topic", "tiered", "local.retention.ms=-2", "segment.bytes=1073741824")
+        start = local_start()
+        until(is_relieved, "records are evicted", PATIENCE_S, pause_s=0.01)
+
 
 PARTS = {"access": access, "full": full, "faults": faults, "restore": restore, "late": late, "kafka": with_kafka.compare}
 

@@ -317,7 +317,7 @@ def tier(site, name, _chance):
     """A topic is tiered and copied from the bucket. Then tiering is switched off without loss."""
     def is_stored(state):
         tiers = (site.ottla("bucket", "status") or [{"topics": {}}])[0]["topics"].get(name, {})
-        return tiers.get("partitions") == 1 and tiers["evicted_partitions"] == (state == "evicted")
+        return tiers.get("partitions") == 1 and bool(tiers["evicted_replicas"]) == (state == "evicted")
 
     def use_bucket(*words, unless=None):
         site.insist("bucket", *words, "--bucket", site.bucket, unless=unless)

@@ -1,9 +1,12 @@
-//! Bugs that other systems have had, each arranged in a world without other faults.
+//! Single cases, mostly bugs that other systems have had, in a world without other faults.
 
 use std::time::Duration;
 
-use ottla_bucket::archiver::writer::newest_manifest;
-use ottla_bucket::reader::load_manifest;
+use ottla_bucket::archiver::writer::{ManifestWriter, manifest_names};
+use ottla_bucket::format::manifest::Manifest;
+use ottla_bucket::format::piece::{Chunk, PieceBuilder};
+use ottla_bucket::reader::{RemoteRead, RemoteReader, load_manifest};
+use ottla_protocol::records::{BatchBuilder, BatchOptions};
 use tokio::time::{Instant, sleep};
 
 use crate::invariants;
@@ -128,11 +131,28 @@ async fn the_newest_manifest_is_the_last_leader_s_whatever_the_clocks_say() {
         world.replace_leader(false, Duration::ZERO);
         world.write(10);
         let end = world.leader.lock().log.end();
+        let deadline = Instant::now() + SETTLING;
         while world.pointer().is_none_or(|pointer| pointer.end_offset < end) {
+            assert!(Instant::now() < deadline, "nothing is uploaded");
             watch(&mut world, Duration::from_millis(1)).await;
         }
-        let newest = newest_manifest(&world.plain, KEY).await.unwrap();
+        let newest = manifest_names(&world.plain, KEY).await.unwrap().pop();
         assert_eq!(newest, world.pointer().unwrap().manifest);
     }
     assert_at_rest(&mut world).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_read_ahead_of_large_batches_leaves_room_for_the_next_reader() {
+    let (world, value) = (World::calm(6, None), vec![0; 3 << 20]);
+    let (mut piece, mut manifest) = (PieceBuilder::new(0), Manifest::empty(KEY, 0));
+    for base_offset in 0..3 {
+        let mut batch = BatchBuilder::new(BatchOptions { base_offset, ..Default::default() });
+        batch.append(0, None, Some(&value), &[]).unwrap();
+        piece.add(Chunk { batches: batch.build().unwrap(), ..Chunk::default() }, 3).unwrap();
+    }
+    ManifestWriter::new(world.plain.clone(), KEY, 0).append(&mut manifest, piece, 0).await.unwrap();
+    let reader = RemoteReader::new(world.plain.clone(), 8 << 20);
+    reader.read(&manifest, RemoteRead::at(0)).await.unwrap();
+    assert!(reader.cached_bytes() < 4 << 20);
 }

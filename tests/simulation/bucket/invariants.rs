@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ottla_bucket::archiver::writer::newest_manifest;
+use ottla_bucket::archiver::writer::manifest_names;
 use ottla_bucket::error::BucketError;
 use ottla_bucket::format::manifest::Manifest;
 use ottla_bucket::reader::{RemoteRead, RemoteReader, load_manifest};
@@ -26,7 +26,7 @@ pub(crate) async fn always(world: &mut World) -> Result<(), String> {
     // Nothing here waits, so no archiver runs in between.
     let listed = world.plain.list(&KEY.prefix()).await.map_err(text)?;
     let existing: BTreeSet<&str> = listed.iter().map(|object| object.key.as_str()).collect();
-    let newest = newest_manifest(&world.plain, KEY).await.map_err(text)?;
+    let newest = manifest_names(&world.plain, KEY).await.map_err(text)?.pop();
     let mut last = None;
     for name in newest.iter().chain(pointer.iter().flat_map(|pointer| &pointer.manifest)) {
         let manifest = load_manifest(&world.plain, KEY, name).await.map_err(text)?;

@@ -107,6 +107,7 @@ fn local_log(log: &Replica, leader_epoch: i32, unclean_epoch: i32) -> LocalLog {
         leader_epoch,
         unclean_epoch,
         start,
+        whole_from: start,
         stable_end,
         end,
         is_evicted,

@@ -1,7 +1,7 @@
 //! The one place that deletes objects of a partition that exists. The evidence is a committed
 //! manifest that does not name them, of a generation that is not below theirs.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use tracing::debug;
 
@@ -40,29 +40,37 @@ impl Garbage {
         self.found.extend(dropped.chain([key.manifest(&before.name)]).map(|object| (object, None)));
     }
 
+    /// Lists the partition's objects, if that is due. Returns those that are needed, and missing or
+    /// too short.
     pub(super) async fn look(
         &mut self,
         bucket: &Bucket,
         base: &Committed,
         own: Rank,
         round: Round,
-    ) -> Result<(), BucketError> {
+    ) -> Result<Option<BTreeSet<String>>, BucketError> {
         if self.listed_at_ms.is_some_and(|at_ms| round.monotonic_ms < at_ms + DAY_MS) {
-            return Ok(());
+            return Ok(None);
         }
         let key = base.manifest.key();
         let listed = bucket.list(&key.prefix()).await?;
         let own_name = key.manifest(&base.name);
         let needed: HashSet<&str> = base.manifest.objects().chain([own_name.as_str()]).collect();
-        for object in listed {
+        for object in &listed {
             // A later generation is a successor's, of which this leader may not know yet.
             let is_ours = Rank::of(&object.key).is_some_and(|it| it.generation <= own.generation);
             if is_ours && !needed.contains(object.key.as_str()) {
-                self.found.entry(object.key).or_default();
+                self.found.entry(object.key.clone()).or_default();
             }
         }
         self.listed_at_ms = Some(round.monotonic_ms);
-        Ok(())
+        let sizes: HashMap<_, _> = listed.iter().map(|it| (it.key.as_str(), it.bytes)).collect();
+        let ends = base.manifest.extents.iter().map(|it| (it.object.as_str(), it.end_position()));
+        let (wanted, prefix) = (ends.chain(needed.iter().map(|object| (*object, 1))), key.prefix());
+        let lost = wanted.filter(|(object, end)| {
+            object.starts_with(&prefix) && sizes.get(object).is_none_or(|size| size < end)
+        });
+        Ok(Some(lost.map(|(object, _)| object.to_owned()).collect()))
     }
 
     /// The caller has committed the newest manifest itself.

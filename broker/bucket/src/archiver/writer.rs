@@ -9,14 +9,14 @@ use crate::format::manifest::{Manifest, Page};
 use crate::format::piece::PieceBuilder;
 use crate::names::{PartitionKey, Rank, last_part};
 
-/// The name of the manifest with the highest rank.
-pub async fn newest_manifest(
+/// The highest rank last.
+pub async fn manifest_names(
     bucket: &Bucket,
     key: PartitionKey,
-) -> Result<Option<String>, BucketError> {
+) -> Result<Vec<String>, BucketError> {
     let listed = bucket.list(&key.manifests()).await?;
-    let newest = listed.iter().rfind(|object| Rank::of(&object.key).is_some());
-    Ok(newest.map(|object| last_part(&object.key).to_owned()))
+    let ours = listed.iter().filter(|object| Rank::of(&object.key).is_some());
+    Ok(ours.map(|object| last_part(&object.key).to_owned()).collect())
 }
 
 pub struct ManifestWriter {

@@ -21,6 +21,13 @@ pub struct Extent {
     pub max_timestamp: i64,
 }
 
+impl Extent {
+    /// The size that its object has at least.
+    pub fn end_position(&self) -> u64 {
+        self.position + self.index_bytes + self.bytes
+    }
+}
+
 /// An object with a list of extents.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Page {
@@ -117,6 +124,13 @@ impl Manifest {
         });
     }
 
+    /// Reads the offsets of an extent from another piece. Pages from its own on are written again.
+    pub fn replace(&mut self, place: usize, extent: Extent) {
+        assert_eq!(self.extents[place].end_offset, extent.end_offset);
+        self.pages.retain(|page| page.end_offset < extent.end_offset);
+        self.extents[place] = extent;
+    }
+
     /// Drops what lies before `offset`, which may be beyond the end.
     pub fn advance_start(&mut self, offset: i64) {
         if offset > self.end_offset {
@@ -195,6 +209,10 @@ impl Manifest {
         self.extents.iter().map(|extent| extent.object.as_str()).chain(pages)
     }
 
+    pub fn uses_tails(&self) -> bool {
+        self.extents.iter().any(|extent| extent.object.starts_with(TAILS))
+    }
+
     pub fn pointer(&self, name: &str) -> RemoteLog {
         RemoteLog {
             topic_id: self.topic_id,
@@ -207,7 +225,7 @@ impl Manifest {
             last_epoch: self.epochs.last().map_or(-1, |last| last.epoch),
             bytes: self.bytes(),
             is_tiered: self.is_tiered,
-            uses_tails: self.extents.iter().any(|extent| extent.object.starts_with(TAILS)),
+            uses_tails: self.uses_tails(),
             unended: self.unended.clone(),
         }
     }

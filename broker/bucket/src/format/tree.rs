@@ -29,6 +29,9 @@ pub struct TreeBackup {
     pub sealed: Option<String>,
     /// How many nodes with secrets are encrypted or, without a password, left out.
     pub secret_nodes: usize,
+    /// It has no nodes, and says that the backup was switched off: earlier ones are outdated.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_off: bool,
 }
 
 /// Whether a node belongs into the backup. The others are locks, describe machines that a restore
@@ -77,7 +80,7 @@ impl TreeBackup {
         let sealed = password.filter(|_| !secrets.is_empty()).map(|it| seal(&secrets, it));
         let failed = || BucketError::Unavailable("cannot encrypt the backup".to_owned());
         let sealed = sealed.map(|sealed| sealed.ok_or_else(failed)).transpose()?;
-        Ok(Self { taken_at_ms: now_ms, nodes, sealed, secret_nodes: secrets.len() })
+        Ok(Self { taken_at_ms: now_ms, nodes, sealed, secret_nodes: secrets.len(), is_off: false })
     }
 
     /// Adds the encrypted nodes to the others.

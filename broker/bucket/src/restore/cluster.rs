@@ -16,7 +16,9 @@ use ottla_common::types::{TRANSACTION_STATE, Uuid};
 use ottla_metadata::image::MetadataImage;
 use serde::Serialize;
 
-use super::{Assembled, RestoredPartition, assemble, create, groups, image_of, load_tree};
+use super::{
+    Assembled, NewestTree, RestoredPartition, assemble, create, groups, image_of, load_tree,
+};
 use crate::archiver::writer::ManifestWriter;
 use crate::bucket::{Bucket, each};
 use crate::error::BucketError;
@@ -214,7 +216,14 @@ fn refuse_damage(report: &RestoreReport, options: &RestoreOptions) -> Result<(),
 async fn plan(bucket: &Arc<Bucket>, options: &RestoreOptions) -> Result<Plan, BucketError> {
     let mut report = RestoreReport { cluster_id: bucket.cluster_id().into(), ..Default::default() };
     let found = load_tree(bucket, &mut report.damage).await?;
-    let (mut tree, incarnation) = found.ok_or_else(super::no_backup)?;
+    let NewestTree { mut tree, incarnation, is_outdated } = found.ok_or_else(super::no_backup)?;
+    if is_outdated {
+        report.damage.push(
+            "the backup was switched off (bucket.backup.enable), so it lacks all later changes, \
+             and cannot tell whether the cluster is still running"
+                .into(),
+        );
+    }
     match &options.password {
         Some(password) => match tree.unseal(password) {
             Err(error) if options.allow_loss => report.damage.push(error.to_string()),

@@ -15,8 +15,11 @@ use ottla_common::topic_name::check_topic_name;
 use ottla_common::types::{TopicId, Uuid, is_internal_name};
 use ottla_metadata::config::Overrides;
 use ottla_metadata::image::MetadataImage;
+use ottla_protocol::record_batch::batches;
+use ottla_protocol::records::RecordLimits;
+use serde::Serialize;
 
-use super::{RestoredPartition, assemble, create, image_of, load_tree, no_backup, outcome};
+use super::{RestoredPartition, assemble, create, image_of, load_tree, outcome};
 use crate::archiver::writer::ManifestWriter;
 use crate::bucket::Bucket;
 use crate::error::BucketError;
@@ -37,6 +40,13 @@ pub struct TopicRestore {
     /// Each partition ends before its first batch with a later timestamp.
     pub until_ms: Option<i64>,
     pub object_bytes: u64,
+}
+
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct TopicCopy {
+    pub partitions: Vec<RestoredPartition>,
+    /// Sentences without a capital or a full stop.
+    pub warnings: Vec<String>,
 }
 
 struct Source {
@@ -93,14 +103,25 @@ pub async fn restore(
     bucket: &Arc<Bucket>,
     client: &Client,
     wanted: &TopicRestore,
-) -> Result<Vec<RestoredPartition>, BucketError> {
-    let name = &wanted.name;
+) -> Result<TopicCopy, BucketError> {
+    let (name, mut warnings) = (&wanted.name, Vec::new());
     check_topic_name(name).map_err(BucketError::Refused)?;
-    let (tree, _) = load_tree(bucket, &mut Vec::new()).await?.ok_or_else(no_backup)?;
-    let image = image_of(&tree.nodes);
+    let mut image = present(client).await?;
+    // The coordinators may have lost it.
+    if find(&image, &wanted.source).is_none()
+        && let Some(backup) = load_tree(bucket, &mut Vec::new()).await?
+    {
+        image = image_of(&backup.tree.nodes);
+    }
     let Some(source) = find(&image, &wanted.source) else {
-        return refused(format!("the backup has no topic {:?}, also in the trash", wanted.source));
+        return refused(format!("there is no topic {:?}, also in the trash", wanted.source));
     };
+    for (id, other) in image.trash.iter().filter(|(id, _)| **id != source.id) {
+        if other.value.name == wanted.source {
+            warnings
+                .push(format!("the trash has another topic of that name: copy it by its ID, {id}"));
+        }
+    }
     let topic_id = Uuid::random().map_err(|error| BucketError::Refused(error.to_string()))?;
     // Before the copy, which may take long, and again after it.
     assign(client, name, &source, topic_id).await?;
@@ -134,12 +155,28 @@ pub async fn restore(
     }
     let mut configs = source.configs;
     configs.retain(|key, _| !key.ends_with(".throttled.replicas"));
-    if !configs.is_empty() {
-        let path = ConfigOverrides::path(ConfigKind::Topics, name);
-        ops.push(create(path, ConfigOverrides::new(configs).encode()));
+    // The oldest records of a topic are always about to expire.
+    if configs.get("cleanup.policy").is_none_or(|policy| policy != "compact")
+        && configs.insert("retention.ms".into(), "-1".into()).is_none_or(|before| before != "-1")
+    {
+        warnings.push("the copy has retention.ms=-1, so that its old records stay".to_owned());
     }
+    let path = ConfigOverrides::path(ConfigKind::Topics, name);
+    ops.push(create(path, ConfigOverrides::new(configs).encode()));
     client.multi(ops).await?;
-    Ok(copies.into_iter().map(|(_, outcome)| outcome).collect())
+    let partitions: Vec<_> = copies.into_iter().map(|(_, outcome)| outcome).collect();
+    if wanted.until_ms.is_some() && partitions.iter().any(|it| it.complete_at_ms < wanted.until_ms)
+    {
+        warnings.push(
+            "the copy may lack records from before that time: timestamps are out of order, \
+             compaction has removed values that were replaced later, or the backup is behind"
+                .to_owned(),
+        );
+    }
+    if partitions.iter().all(|it| it.start_offset == it.end_offset) {
+        warnings.push("the copy is empty: the bucket has no such records, or not any more".into());
+    }
+    Ok(TopicCopy { partitions, warnings })
 }
 
 /// Places the new topic, on fewer brokers than the source if there are not enough.
@@ -201,8 +238,7 @@ async fn copy_all(
                 let chunk =
                     reader.read(&found.manifest, RemoteRead::at(piece.end_offset())).await?;
                 let is_late = |time: i64| wanted.until_ms.is_some_and(|until| time > until);
-                let mut all =
-                    ottla_protocol::record_batch::batches(chunk.batches.clone()).flatten();
+                let mut all = batches(chunk.batches.clone()).flatten();
                 if let Some(late) = all.find(|batch| is_late(batch.header.max_timestamp)) {
                     until = late.header.base_offset.max(piece.end_offset());
                 }
@@ -216,12 +252,38 @@ async fn copy_all(
         let name = writer.write(&mut copy).await?;
         let mut outcome = outcome(&wanted.name, &copy);
         if until < found.manifest.end_offset {
-            // The later records are not wanted.
-            outcome.complete_at_ms = wanted.until_ms;
+            // The later records are not wanted, but some of them may have earlier timestamps.
+            let earliest = earliest_time(&reader, &found.manifest, until).await?;
+            outcome.complete_at_ms = wanted.until_ms.map(|ms| ms.min(earliest.saturating_sub(1)));
+            // Compaction has removed the values that later records replaced.
+            if found.manifest.cleaned_offset > 0 {
+                outcome.complete_at_ms = None;
+            }
         } else {
             outcome = outcome.with_losses(&found, promises.get(&from));
         }
         copies.push((copy.pointer(&name), outcome));
     }
     Ok(())
+}
+
+/// The smallest timestamp of the records from `offset` on.
+async fn earliest_time(
+    reader: &RemoteReader,
+    manifest: &Manifest,
+    mut offset: i64,
+) -> Result<i64, BucketError> {
+    let mut earliest = i64::MAX;
+    while offset < manifest.end_offset {
+        let chunk = reader.read(manifest, RemoteRead::at(offset)).await?;
+        let unreadable = |error| BucketError::Refused(format!("after offset {offset}: {error}"));
+        for batch in batches(chunk.batches).flatten().filter(|batch| !batch.header.is_control()) {
+            for record in batch.record_buffer(RecordLimits::default()).map_err(unreadable)?.views()
+            {
+                earliest = earliest.min(record.map_err(unreadable)?.timestamp);
+            }
+        }
+        offset = chunk.next_offset;
+    }
+    Ok(earliest)
 }

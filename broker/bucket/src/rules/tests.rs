@@ -86,6 +86,17 @@ fn a_replica_evicts_only_what_the_manifest_has_in_the_same_epochs() {
     assert_eq!(until(LocalLog { unclean_epoch: 2, ..log(0, 30) }, &[(0, 0), (1, 10)]), None);
 }
 
+#[test]
+fn a_backup_is_written_again_if_the_cleaner_has_passed_its_end_or_consumers_will_read_it() {
+    let backup = Manifest { is_tiered: false, ..manifest(&[10, 20]) };
+    let needs = |cleaned, is_tiered| {
+        let log = LocalLog { cleaned, bytes: 200, ..log(0, 30) };
+        needs_rewrite(&backup, &log, &Policy { is_tiered, ..Policy::default() }, 0)
+    };
+    assert!(needs(21, false) && needs(5, true));
+    assert!(!needs(20, false) && !needs(0, true));
+}
+
 /// AutoMQ 3339, Redpanda 8945.
 #[test]
 fn offsets_may_be_far_apart_and_an_emptied_manifest_continues() {

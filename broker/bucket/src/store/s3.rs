@@ -161,7 +161,7 @@ impl ObjectStore for S3Store {
         Box::pin(async move {
             let (path, is_large) = (self.path(key)?, content.len() > BLOCK_BYTES);
             let mut put = std::pin::pin!(self.client.put(&path, content.into()));
-            // The signature covers a hash of the content, which would hold up this thread's clients.
+            // Hashing the content for the signature would hold up this thread's clients.
             let put = std::future::poll_fn(|context| match is_large {
                 true => tasks::block_in_place(|| put.as_mut().poll(context)),
                 false => put.as_mut().poll(context),

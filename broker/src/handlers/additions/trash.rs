@@ -138,11 +138,15 @@ async fn restore(
 }
 
 fn describe(context: &Context, id: TopicId, topic: &TrashedTopic, held: &Holdings) -> TopicInTrash {
+    // The disks may have nothing of a tiered topic.
+    let image = context.parts.image.load();
+    let pointers = (0..).take(topic.partitions.len()).filter_map(|it| image.remote.log(id, it));
+    let tiered_bytes = pointers.filter(|it| it.is_tiered).map(|it| it.bytes).sum();
     TopicInTrash {
         name: topic.name.clone(),
         id,
         partitions: topic.partitions.len(),
-        size_bytes: held.size_bytes(topic),
+        size_bytes: held.size_bytes(topic).max(tiered_bytes),
         deleted_at_ms: topic.deleted_at_ms,
         expires_at_ms: topic.deleted_at_ms.saturating_add(context.parts.admin.trash_retention_ms()),
         incomplete: held.incomplete(topic),

@@ -162,6 +162,7 @@ impl Partition {
             leader_epoch,
             unclean_epoch: self.committed.unclean_epoch.load(Ordering::Relaxed),
             start: offsets.start,
+            whole_from: missing.iter().map(|range| range.next).fold(offsets.start, i64::max),
             stable_end: last_stable_offset.min(offsets.flushed).min(gap.unwrap_or(i64::MAX)),
             end: offsets.end,
             // A start that has moved because segments were lost is no deletion either.
@@ -309,17 +310,27 @@ impl Partition {
         self.log().active_base_offset()
     }
 
-    /// Removes the segments that are beyond the limits and in the manifest. Waits for the disk.
+    /// Where the segments end that are beyond the limits and in the manifest. May block.
+    pub(crate) fn evictable_end(&self, manifest: &Manifest, limits: RetentionLimits) -> i64 {
+        let (log, state) = (self.log(), self.local_log());
+        let until = rules::evictable_until(manifest, &state, &epochs_of(&log));
+        until.map_or(state.start, |until| log.evictable_end(limits, until, wall_time_ms()))
+    }
+
+    /// Removes those segments, up to `end`. Waits for the disk.
     pub(crate) fn evict(
         &self,
         manifest: &Manifest,
         limits: RetentionLimits,
+        end: i64,
     ) -> Result<usize, StorageError> {
-        let (log, state) = (self.log(), self.local_log());
-        match rules::evictable_until(manifest, &state, &epochs_of(&log)) {
-            Some(until) => log.evict(limits, until, wall_time_ms()),
-            None => Ok(0),
-        }
+        self.log().evict(limits, end.min(self.evictable_end(manifest, limits)), wall_time_ms())
+    }
+
+    /// Closes the active segment if it has at least this size. Waits for the disk.
+    pub(crate) fn close_segment_of(&self, bytes_min: u64) {
+        // A full disk takes no more records, and a failed one has been reported.
+        let _ = self.log().close_segment_of(bytes_min, wall_time_ms());
     }
 
     /// Waits for the disk.

@@ -91,6 +91,26 @@ impl Log {
         self.writer.lock().start_within(limits, now_ms)
     }
 
+    /// Where the log would start after [`Log::evict`].
+    pub fn evictable_end(
+        &self,
+        limits: RetentionLimits,
+        remote_end_offset: i64,
+        now_ms: i64,
+    ) -> i64 {
+        let writer = self.writer.lock();
+        writer.start_without(writer.evictable(limits, remote_end_offset, now_ms))
+    }
+
+    /// Closes the active segment if it has at least this size, so that it can be evicted.
+    pub fn close_segment_of(&self, bytes_min: u64, now_ms: i64) -> Result<(), StorageError> {
+        let mut writer = self.writer()?;
+        if self.segments.active().size() >= bytes_min {
+            writer.roll(&self.config(), self.log_end_offset(), now_ms)?;
+        }
+        Ok(())
+    }
+
     /// Where the active segment begins.
     pub fn active_base_offset(&self) -> i64 {
         self.segments.active().base_offset()
@@ -116,7 +136,12 @@ impl Log {
         if self.offsets().synced < remote_end_offset {
             self.flush()?;
         }
-        self.writer()?.evict(limits, remote_end_offset, &self.config(), now_ms)
+        let count = self.writer()?.evict(limits, remote_end_offset, &self.config(), now_ms)?;
+        if limits.max_bytes == Some(0) {
+            // The room is wanted now. Readers keep the files that they have open.
+            self.remove_deleted_files(i64::MAX);
+        }
+        Ok(count)
     }
 
     /// The log's start with the producers there, as far as a snapshot has them.

@@ -1,6 +1,6 @@
 //! `ottla dev --bucket`: creates the folder, and restores its cluster if asked to.
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 use ottla_bucket::restore::cluster::{self, RestoreOptions, RestoreReport};
 use ottla_bucket::restore::{find_cluster, topic::cluster_id};
 use ottla_bucket::{owners, store};
@@ -25,6 +25,10 @@ pub(crate) async fn prepare(
         let password = config.bucket.backup_password.as_ref().map(|it| it.expose().to_owned());
         let (bucket, options) =
             (find_cluster(store, None).await?, RestoreOptions { password, allow_loss: false });
+        // This command has no --allow-loss.
+        if let Some(damage) = cluster::preview(&bucket, &options).await?.damage.first() {
+            bail!("{damage}. \"ottla bucket restore --bucket {url} --dry-run\" shows all damage");
+        }
         restored = Some(cluster::restore(&bucket, &client, &options).await?);
     } else if cluster_id(&client).await?.is_none() {
         let used = owners::clusters(&*store).await.with_context(|| format!("cannot use {url}"))?;

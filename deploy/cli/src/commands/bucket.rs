@@ -140,7 +140,8 @@ pub(crate) async fn run(global: &GlobalArguments, command: BucketCommand) -> any
                 let client = connect(&config).await.context("--offline needs no cluster")?;
                 (own_bucket(&config, &client).await?, verify::pointers(&client).await?)
             };
-            let verifying = verify::verify(&bucket, &pointers, deep);
+            let password = config.bucket.backup_password.as_ref().map(|it| it.expose());
+            let verifying = verify::verify(&bucket, &pointers, deep, password);
             let mut found = announced(|| "the bucket".to_owned(), verifying).await?;
             let describe = |path: String| format!("the znode {path} is unreadable");
             found.problems.extend(unreadable.into_iter().map(describe));

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use maud::{Markup, html};
-use ottla_operations::bucket::BucketStatus;
+use ottla_operations::bucket::{BucketStatus, Storage};
 
 use crate::text;
 use crate::ui::listing::{digits, table, words};
@@ -21,7 +21,14 @@ pub(super) fn section(status: &BucketStatus) -> Markup {
         @for (name, tiers) in topics.iter().take(TOPICS_MAX) {
             tr {
                 td.data { (ui::name(name)) }
-                td { @if tiers.is_tiered { "Tiered" } @else { "On the disks" } }
+                td {
+                    @match status.storage(tiers) {
+                        Storage::Tiered => "Tiered",
+                        Storage::Downloading => "Downloading",
+                        Storage::Local => "On the disks",
+                        Storage::Unknown => "Unknown",
+                    }
+                }
                 td.num { (size(tiers.local_bytes)) }
                 td.num { (size(tiers.remote_bytes)) }
                 td.num { (size(tiers.upload_lag_bytes)) }

@@ -13,7 +13,12 @@ use crate::segment::{CLEANED_SUFFIX, SEGMENT_SUFFIXES, Segment, segment_file};
 
 impl LogWriter {
     pub(crate) fn start_within(&self, limits: RetentionLimits, now_ms: i64) -> i64 {
-        let (count, offsets) = (self.deletable(limits, now_ms).len(), self.offsets.get());
+        self.start_without(self.deletable(limits, now_ms).len())
+    }
+
+    /// Where the log would start without its `count` oldest segments.
+    pub(crate) fn start_without(&self, count: usize) -> i64 {
+        let offsets = self.offsets.get();
         let kept = self.segments.list().load().get(count).map(|segment| segment.base_offset());
         kept.unwrap_or(offsets.end).max(offsets.start)
     }

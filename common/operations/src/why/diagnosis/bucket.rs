@@ -5,8 +5,8 @@ use crate::why::answer::{Cause, Finding};
 use crate::why::evidence::Evidence;
 use crate::why::words::{capital, command};
 
-const NEXT_STEP: &str = "Repair the bucket, or the brokers' access to it. Until then, brokers keep \
-                         on their disks all that they cannot upload.";
+const NEXT_STEP: &str = "Correct the cause that the brokers name. Until then, they keep on their \
+                         disks all that they cannot upload.";
 
 fn finding(sentence: String, problems: &[&String]) -> Finding {
     let mut finding = Finding::of(Cause::Bucket, sentence);

@@ -15,8 +15,9 @@ const SOON_MS: u64 = 60 * 60_000;
 const LITTLE_BYTES: u64 = 1 << 30;
 const LITTLE_PERCENT: u64 = 2;
 
-const FREE_SPACE: &str = "Make room: lower the retention of the largest topics, purge deleted \
-                          topics, move partitions away, or enlarge the disk.";
+const FREE_SPACE: &str = "Make room: lower the retention of the largest topics (of tiered ones \
+                          only local.retention.*), purge deleted topics, \
+                          move partitions away, or enlarge the disk.";
 
 pub(super) fn dirs(evidence: &Evidence) -> impl Iterator<Item = (i32, &DirReport)> {
     let brokers = evidence.brokers.iter().filter(|(id, _)| evidence.depends_on(**id));

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use ottla_bucket::restore::RestoredPartition;
 use ottla_bucket::restore::cluster::RestoreReport;
+use ottla_bucket::restore::topic::TopicCopy;
 use ottla_bucket::verify::Verification;
 use ottla_common::quantities::{count_of, size_text};
 use serde_json::json;
@@ -56,7 +57,7 @@ pub(crate) fn restoration(
     let verb = if is_dry { "A restore would bring back" } else { "Restored" };
     let changed = time(Some(report.metadata_at_ms));
     output.line(format!(
-        "{verb} cluster {}, with its metadata as of {changed}.\n",
+        "{verb} cluster {}, whose metadata last changed at {changed}.\n",
         report.cluster_id
     ))?;
     let mut topics: BTreeMap<&str, Vec<&RestoredPartition>> = BTreeMap::new();
@@ -85,10 +86,12 @@ pub(crate) fn restoration(
     Ok(())
 }
 
-pub(super) fn topic(output: Output, name: &str, all: &[RestoredPartition]) -> anyhow::Result<()> {
+pub(super) fn topic(output: Output, name: &str, copy: &TopicCopy) -> anyhow::Result<()> {
+    copy.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
     if output.json {
-        return output.value(&all);
+        return output.value(copy);
     }
+    let all = &copy.partitions;
     output.line(format!("Created topic {name} from the bucket.\n"))?;
     let rows = all.iter().map(|it| {
         let (replicas, complete) = (json!(it.replicas.len()), json!(time(it.complete_at_ms)));
@@ -115,7 +118,10 @@ pub(super) fn verification(
         if is_deep { "checksums" } else { "sizes" }
     ))?;
     output.line(match found.metadata_at_ms {
-        Some(_) => format!("The metadata is backed up as of {}.", time(found.metadata_at_ms)),
+        Some(_) => format!(
+            "The metadata is backed up, with its last change at {}.",
+            time(found.metadata_at_ms)
+        ),
         None => "The metadata is not backed up, so the cluster cannot be restored.".to_owned(),
     })?;
     let unknown: Vec<String> = found.unknown_topics.iter().cloned().collect();

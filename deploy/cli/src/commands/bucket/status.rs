@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{bail, ensure};
 use ottla_common::quantities::{duration_text, size_text};
-use ottla_operations::bucket::BucketStatus;
+use ottla_operations::bucket::{BucketStatus, Storage};
 use serde_json::json;
 
 use crate::context::Context;
@@ -59,10 +59,11 @@ fn print(output: Output, status: &BucketStatus) -> anyhow::Result<()> {
     output.line("")?;
     let size = |bytes: u64| json!(size_text(bytes as f64));
     let rows = status.topics.iter().map(|(name, tiers)| {
-        let storage = match (tiers.is_tiered, tiers.evicted_partitions) {
-            (true, _) => "tiered",
-            (false, 0) => "local",
-            (false, _) => "downloading",
+        let storage = match status.storage(tiers) {
+            Storage::Tiered => "tiered",
+            Storage::Downloading => "downloading",
+            Storage::Local => "local",
+            Storage::Unknown => "unknown",
         };
         let [local, remote, lag] =
             [tiers.local_bytes, tiers.remote_bytes, tiers.upload_lag_bytes].map(size);

@@ -1,0 +1,89 @@
+//! Gives extents new objects: from the log if theirs are lost, and as copies if they lie in tails.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use tracing::warn;
+
+use super::writer::ManifestWriter;
+use super::{LedLog, read_piece};
+use crate::bucket::Bucket;
+use crate::error::BucketError;
+use crate::format::manifest::{Extent, Manifest};
+use crate::limits::OBJECTS_PER_COMMIT_MAX;
+use crate::names::TAILS;
+use crate::reader::load_piece;
+
+/// Uploads the extents of `lost` objects again, as far as they lie in `local`. Returns whether more
+/// are left.
+pub(super) async fn upload_again(
+    bucket: &Bucket,
+    writer: &mut ManifestWriter,
+    log: &dyn LedLog,
+    local: Range<i64>,
+    manifest: &mut Manifest,
+    lost: &BTreeSet<String>,
+) -> Result<bool, BucketError> {
+    if let Some(place) = manifest.pages.iter().position(|page| lost.contains(&page.object)) {
+        manifest.pages.truncate(place);
+    }
+    let mut count = 0;
+    for place in 0..manifest.extents.len() {
+        let extent = &manifest.extents[place];
+        let (base_offset, end_offset) =
+            (extent.base_offset.max(manifest.start_offset), extent.end_offset);
+        if !lost.contains(&extent.object) || base_offset < local.start || end_offset > local.end {
+            continue;
+        }
+        if count == OBJECTS_PER_COMMIT_MAX {
+            return Ok(true);
+        }
+        warn!(object = extent.object, "an object is missing or too short: uploading it again");
+        let (piece, content) = read_piece(log, base_offset..end_offset, u64::MAX).await?.finish();
+        if piece.end_offset < end_offset {
+            return Err(BucketError::Outdated);
+        }
+        let object = writer.piece_key(base_offset);
+        bucket.put(&object, content).await?;
+        let (index_bytes, bytes) = (piece.index_bytes, piece.bytes);
+        let new = Extent { object, position: 0, index_bytes, bytes, base_offset, ..*extent };
+        manifest.replace(place, new);
+        count += 1;
+    }
+    Ok(false)
+}
+
+/// Copies pieces that a restore has found in tails to one object of the partition. A tail holds the
+/// records of other topics too, which must not stay for as long as these. Adds the tails that
+/// cannot be read to `lost`. Returns whether more are left.
+pub(super) async fn leave_tails(
+    bucket: &Bucket,
+    writer: &mut ManifestWriter,
+    manifest: &mut Manifest,
+    object_bytes: u64,
+    lost: &mut BTreeSet<String>,
+) -> Result<bool, BucketError> {
+    let (mut content, mut moved) = (Vec::new(), Vec::new());
+    for (place, extent) in manifest.extents.iter().enumerate() {
+        if !extent.object.starts_with(TAILS) || content.len() as u64 >= object_bytes {
+            continue;
+        }
+        match load_piece(bucket, extent).await {
+            Ok(piece) => {
+                moved.push((place, content.len() as u64));
+                content.extend_from_slice(&piece);
+            }
+            Err(error) if error.is_loss() => _ = lost.insert(extent.object.clone()),
+            Err(error) => return Err(error),
+        }
+    }
+    let Some(&(first, _)) = moved.first() else { return Ok(false) };
+    let object = writer.piece_key(manifest.extents[first].base_offset);
+    let is_full = content.len() as u64 >= object_bytes;
+    bucket.put(&object, content.into()).await?;
+    for (place, position) in moved {
+        let new = Extent { object: object.clone(), position, ..manifest.extents[place] };
+        manifest.replace(place, new);
+    }
+    Ok(is_full)
+}

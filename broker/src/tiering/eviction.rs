@@ -1,0 +1,94 @@
+//! Removes from a disk the segments of tiered topics that the bucket has: by the local retention,
+//! and all of them when the disk is nearly full. Leaders and followers do that alike.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_bucket::error::BucketError;
+use ottla_bucket::verify::check_present;
+use ottla_common::tasks;
+use ottla_storage::dir::log_dirs::LogDir;
+use ottla_storage::log::tier::RetentionLimits;
+
+use super::service::Service;
+use crate::replication::partition::Partition;
+
+/// This much of a disk, or a tenth of a small one, is left to new records.
+const FREE_BYTES_MIN: u64 = 2 << 30;
+/// On a disk that is nearly full, a log of this size does not wait for its next round.
+const URGENT_BYTES_MIN: u64 = 1 << 20;
+
+/// What a disk can take before it is nearly full. Waits for the disk.
+pub(super) fn spare_bytes(dir: &LogDir) -> Option<u64> {
+    let (total, free) = dir.volume_bytes()?;
+    Some(free.saturating_sub(FREE_BYTES_MIN.min(total / 10)))
+}
+
+/// A task of its own, since a disk may hang.
+pub(super) async fn watch_disks(service: Arc<Service>) {
+    loop {
+        let logs = service.replicas.logs().clone();
+        let nearly_full = move || {
+            let all = logs.dirs().iter();
+            let full = all.filter(|dir| spare_bytes(dir) == Some(0));
+            full.map(|dir| dir.path().to_owned()).collect()
+        };
+        *service.nearly_full.lock() = tasks::spawn_blocking(nearly_full).await.unwrap_or_default();
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+}
+
+fn lacks_room(service: &Service, partition: &Partition) -> bool {
+    let dir = partition.figures().dir;
+    dir.space().is_short() || service.nearly_full.lock().iter().any(|path| path == dir.path())
+}
+
+pub(super) fn is_urgent(service: &Service, partition: &Partition) -> bool {
+    partition.tiering().is_enabled
+        && lacks_room(service, partition)
+        && partition.figures().size_bytes >= URGENT_BYTES_MIN
+}
+
+/// These hold with an empty `cleanup.policy` too, since an eviction deletes no record.
+pub(super) fn local_limits(service: &Service, partition: &Partition) -> RetentionLimits {
+    if lacks_room(service, partition) {
+        // Evicting early is better than refusing records.
+        return RetentionLimits { max_age_ms: None, max_bytes: Some(0) };
+    }
+    let tiering = partition.tiering();
+    service.limits(tiering.local_retention_ms, tiering.local_retention_bytes)
+}
+
+/// Evicts only what this broker has just found in its own bucket, object by object.
+pub(super) async fn evict(
+    service: &Service,
+    partition: &Arc<Partition>,
+) -> Result<(), BucketError> {
+    let (limits, start) = (local_limits(service, partition), partition.figures().offsets.start);
+    let may_evict = partition.tiering().is_enabled
+        && !partition.log_config().cleanup_compact
+        && service.may_delete(partition)
+        && service.ownership().is_some()
+        && service.pointers.image.load().remote.brokers_without.is_empty();
+    let pointer = partition.pointer().filter(|it| it.is_tiered && it.end_offset > start);
+    let Some(name) = pointer.filter(|_| may_evict).and_then(|it| it.manifest.clone()) else {
+        return Ok(());
+    };
+    if tasks::block_in_place(|| partition.start_within(limits)) <= start {
+        return Ok(());
+    }
+    let manifest = partition.manifest().await?;
+    let end = tasks::block_in_place(|| partition.evictable_end(&manifest, limits));
+    if end <= start {
+        if is_urgent(service, partition) {
+            // While records arrive, the bucket never has all of the active segment.
+            tasks::block_in_place(|| partition.close_segment_of(URGENT_BYTES_MIN));
+        }
+        return Ok(());
+    }
+    check_present(&service.bucket, &name, &manifest, start..end).await?;
+    let partition = partition.clone();
+    let evicted = tasks::spawn_blocking(move || partition.evict(&manifest, limits, end)).await;
+    let evicted = evicted.map_err(|_| BucketError::Outdated)?;
+    evicted.map(drop).map_err(|error| BucketError::Unavailable(error.to_string()))
+}

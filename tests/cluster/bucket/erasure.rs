@@ -1,0 +1,124 @@
+//! What was deleted does not come back from the bucket, and does not stay there.
+
+use ottla_client::producer::{Producer, ProducerOptions, ProducerRecord};
+
+use super::restores::{lose_all_machines, restore, until_backed_up};
+use super::rig::{Rig, TOPIC, files, first, time_of, until};
+
+const COMPACTED: &str = "cleanup.policy=compact internal.segment.bytes=2000 delete.retention.ms=1 \
+                         min.cleanable.dirty.ratio=0";
+/// The value of the key that is deleted.
+const VICTIM: u32 = 999_999;
+
+async fn write(rig: &Rig, key: &str, value: Option<u32>) {
+    let producer = Producer::new(rig.admin.cluster().clone(), ProducerOptions::default()).unwrap();
+    let value = value.map(|number| format!("{number:200}"));
+    let record = ProducerRecord {
+        topic: TOPIC,
+        partition: Some(0),
+        key: Some(key.as_bytes()),
+        value: value.as_deref().map(str::as_bytes),
+        timestamp_ms: Some(time_of(0)),
+        ..ProducerRecord::default()
+    };
+    producer.send(record).await.unwrap().await.unwrap();
+}
+
+/// So many other keys that compaction never halves the log.
+async fn with_a_victim_in_the_bucket() -> Rig {
+    let rig = Rig::start(1, "log.cleaner.backoff.ms=50 bucket.object.ms=1").await;
+    rig.create(TOPIC, COMPACTED).await.unwrap();
+    write(&rig, "victim", Some(VICTIM)).await;
+    for number in 0..40 {
+        write(&rig, &number.to_string(), Some(number)).await;
+    }
+    until!(rig.pointer(TOPIC).is_some_and(|pointer| pointer.end_offset == 41));
+    rig
+}
+
+/// Writes other keys until the disk has neither the value nor its tombstone.
+async fn until_compacted_away(rig: &Rig) {
+    let folder = rig.brokers.folder(1).join(format!("0/{TOPIC}-0"));
+    let mut number = 100;
+    until!({
+        number += 1;
+        write(rig, &number.to_string(), Some(number)).await;
+        let mut segments = files(&folder);
+        segments.retain(|path| path.extension().is_some_and(|it| it == "log"));
+        // One that is being replaced may not be there.
+        segments.iter().all(|it| std::fs::read(it).is_ok_and(|it| !contains(&it, "victim")))
+    });
+}
+
+fn contains(bytes: &[u8], text: &str) -> bool {
+    bytes.windows(text.len()).any(|window| window == text.as_bytes())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tiering_a_topic_that_was_compacted_brings_no_key_back() {
+    let rig = with_a_victim_in_the_bucket().await;
+    write(&rig, "victim", None).await;
+    until!(rig.pointer(TOPIC).is_some_and(|pointer| pointer.end_offset == 42));
+    until_compacted_away(&rig).await;
+    let tiered =
+        "cleanup.policy=delete retention.ms=-1 remote.storage.enable=true local.retention.ms=1";
+    rig.alter(tiered).await.unwrap();
+    rig.until_evicted().await;
+    assert!(!rig.consume(TOPIC).await.contains(&VICTIM));
+    rig.brokers.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_key_whose_tombstone_came_and_went_while_the_bucket_was_down_is_not_restored() {
+    let mut rig = with_a_victim_in_the_bucket().await;
+    let away = rig.folder.path().join("away");
+    std::fs::rename(rig.path(), &away).unwrap();
+    write(&rig, "victim", None).await;
+    until_compacted_away(&rig).await;
+    std::fs::rename(&away, rig.path()).unwrap();
+    until_backed_up(&rig, TOPIC, rig.leader().log_end_offset()).await;
+    lose_all_machines(&mut rig).await;
+    restore(&rig).await.unwrap();
+    rig.brokers.start_broker(1).await.unwrap();
+    rig.reconnect().await;
+    assert!(!rig.consume(TOPIC).await.contains(&VICTIM));
+    rig.brokers.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_trim_reaches_the_bucket_before_the_next_round() {
+    let mut rig = Rig::start(1, "remote.log.manager.task.interval.ms=600000").await;
+    rig.create(TOPIC, "retention.ms=-1").await.unwrap();
+    rig.produce(30).await;
+    until!(rig.pointer(TOPIC).is_some());
+    rig.admin.delete_records(&[(first(), 30)]).await.remove(0).1.unwrap();
+    until!(rig.pointer(TOPIC).is_some_and(|pointer| pointer.start_offset == 30));
+    rig.brokers.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_tails_of_a_lost_cluster_go_when_its_partitions_have_their_own_copies() {
+    let mut rig = Rig::start(1, "bucket.object.bytes=1000000").await;
+    rig.create(TOPIC, "retention.ms=-1").await.unwrap();
+    rig.create("secret", "retention.ms=-1").await.unwrap();
+    rig.produce_transactions().await;
+    rig.next = VICTIM;
+    rig.produce_to("secret", 1).await;
+    until_backed_up(&rig, TOPIC, rig.leader().log_end_offset()).await;
+    until_backed_up(&rig, "secret", 1).await;
+    lose_all_machines(&mut rig).await;
+    restore(&rig).await.unwrap();
+    rig.brokers.set_property("bucket.object.ms", Some("1"));
+    rig.brokers.start_broker(1).await.unwrap();
+    rig.reconnect().await;
+    rig.admin.purge_topics(&["secret"]).await.unwrap().remove(0).1.unwrap();
+    let value = format!("  {VICTIM}");
+    until!(!files(&rig.path()).iter().flat_map(std::fs::read).any(|it| contains(&it, &value)));
+
+    lose_all_machines(&mut rig).await;
+    restore(&rig).await.unwrap();
+    rig.brokers.start_broker(1).await.unwrap();
+    rig.reconnect().await;
+    rig.assert_whole().await;
+    rig.brokers.stop().await;
+}
