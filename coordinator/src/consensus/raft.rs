@@ -39,7 +39,7 @@
 //!     the time of the call to [`Raft::holds_lease`] and [`Raft::request_read`].
 //! 11. At a `fork`, stop for good and leave the disk unchanged.
 //! 12. Accept connections from any authenticated peer of the same ensemble, even if this member
-//!     does not know it yet. The core ignores unknown members itself, unless they lead.
+//!     does not know it yet. The core ignores unknown members itself, but for a missing leader.
 //!
 //! | file | subject |
 //! |---|---|
@@ -373,11 +373,13 @@ impl Raft {
         progress || self.memberships.hold(id) || self.formation.was_introduced(id)
     }
 
-    /// Whether a message comes from a leader of this ensemble. If all members that this one knows
-    /// were replaced while it was away, nobody can name that leader.
+    /// Whether a message comes from a leader of this ensemble, and this member has no other. If all
+    /// members that it knows were replaced while it was away, nobody can name that leader. But the
+    /// old copies of removed members have the ensemble's ID too.
     fn is_unknown_leader(&self, message: &Message) -> bool {
         let is_of_ours = message.cluster_id.is_some() && message.cluster_id == self.hard.cluster_id;
-        is_of_ours && is_from_leader(&message.kind) && message.term >= self.hard.term
+        let is_free = self.leader_id == Some(message.from) || !self.is_bound();
+        is_of_ours && is_free && is_from_leader(&message.kind) && message.term >= self.hard.term
     }
 
     fn header(&self) -> Header {

@@ -102,7 +102,7 @@ impl Raft {
 
     /// Whether this member must reject candidates: it is the leader itself, or a leader's lease
     /// relies on it.
-    fn is_bound(&self) -> bool {
+    pub(super) fn is_bound(&self) -> bool {
         self.leading.is_some() || self.now_ms < self.election_timer.votes_from_ms
     }
 
