@@ -142,10 +142,12 @@ impl Archiver {
     /// The first lost object whose records the log cannot replace.
     pub fn loss(&self, log: &dyn LedLog) -> Option<BucketError> {
         let manifest = &self.committed().filter(|_| !self.lost.is_empty())?.manifest;
-        let whole_from = log.state()?.whole_from;
+        let state = log.state()?;
         let extent = manifest.extents.iter().find(|extent| self.lost.contains(&extent.object))?;
         let (first, end) = (extent.base_offset.max(manifest.start_offset), extent.end_offset);
-        (first < whole_from).then(|| {
+        let lacks_rewrite =
+            rules::is_less_compacted(manifest, &state) && rules::has_hole(manifest, &state);
+        (first < state.whole_from || lacks_rewrite).then(|| {
             BucketError::Refused(format!(
                 "the object {} with offsets {first} to {} is missing or damaged. Put it back, or \
                  let a replica lead that still has them. Otherwise \"ottla topics trim\" gives up \
@@ -204,22 +206,28 @@ impl Archiver {
         let remote_end = pointer.as_ref().map_or(0, |it| it.end_offset).max(next.end_offset);
         // `follow_log` has made it tiered already, if the topic is.
         let is_tiered = std::mem::replace(&mut next.is_tiered, base.is_tiered);
-        // A single piece from such a log might lack the tombstone for a value in an earlier one.
-        let is_rewrite = (!self.lost.is_empty() && rules::is_less_compacted(&next, &state))
-            || rules::needs_rewrite(&next, &state, policy, round.wall_ms);
+        let is_rewrite = self.is_rewrite(&opened, &next, &state, &round)?;
         let mut has_more = false;
         if (is_rewrite || opened.is_lost) && policy.uploads && state.stable_end >= remote_end {
-            if is_rewrite || opened.base.is_none() {
+            if is_rewrite {
                 next = Manifest::empty(key, next.start_offset.max(state.start));
                 (next.cleaned_offset, next.rewritten_at_ms) = (state.cleaned, round.wall_ms);
             }
             while self.upload(log, &mut next, state.stable_end, round).await? {}
-            if next.end_offset < remote_end {
+            // A tombstone may have gone between the reading of its key's value and its own.
+            let is_overtaken = log.state().is_none_or(|now| now.expired > state.cleaned);
+            if next.end_offset < remote_end || is_overtaken {
                 return Err(BucketError::Outdated);
             }
             next.is_tiered = is_tiered;
         } else if opened.is_lost {
-            return Ok(false);
+            self.opened = None;
+            let cause = "their manifest is missing, and uploads are off or behind";
+            return if state.is_evicted {
+                Err(lacks_records(cause, state.start))
+            } else {
+                Ok(false)
+            };
         } else if !is_rewrite {
             next.is_tiered = is_tiered;
             has_more = self.repair(log, &state, &mut next, round).await?;
@@ -228,6 +236,10 @@ impl Archiver {
                     (next.cleaned_offset, next.rewritten_at_ms) = (state.cleaned, round.wall_ms);
                 }
                 has_more |= self.upload(log, &mut next, until, round).await?;
+                // The cleaner has removed a tombstone meanwhile, perhaps before it was read.
+                if log.state().is_none_or(|now| now.expired > state.expired.max(base.end_offset)) {
+                    return Err(BucketError::Outdated);
+                }
             }
         }
         let is_stale = opened.base.as_ref().is_some_and(|base| {
@@ -244,6 +256,33 @@ impl Archiver {
         Ok(has_more)
     }
 
+    /// Whether the whole log is to be uploaded again, in the place of what the bucket has.
+    fn is_rewrite(
+        &self,
+        opened: &Opened,
+        next: &Manifest,
+        state: &LocalLog,
+        round: &Round,
+    ) -> Result<bool, BucketError> {
+        let is_needed = (opened.is_lost && opened.base.is_none())
+            || rules::needs_rewrite(next, state, &round.policy);
+        if !rules::has_hole(next, state) {
+            let repairs = !self.lost.is_empty() && rules::is_less_compacted(next, state);
+            return Ok(is_needed
+                || repairs
+                || rules::is_worth_a_rewrite(next, state, round.wall_ms));
+        }
+        if is_needed && round.policy.uploads {
+            return Err(BucketError::Refused(format!(
+                "the log has lost records before offset {} that the bucket may have, so it cannot \
+                 replace the backup. First copy them with \"ottla bucket restore-topic\", then let \
+                 a replica lead that has them",
+                state.whole_from
+            )));
+        }
+        Ok(is_needed)
+    }
+
     /// Returns whether more is left to do.
     async fn repair(
         &mut self,
@@ -256,7 +295,10 @@ impl Archiver {
         // Right after a restore, the bucket has enough to do.
         let led_ms = round.monotonic_ms - *began_ms.get_or_insert(round.monotonic_ms);
         let leaves_tails = next.uses_tails() && led_ms >= round.policy.object_ms;
-        let uploads_again = !lost.is_empty() && (round.policy.uploads || next.is_tiered);
+        // A single piece of a cleaned log might lack the tombstone for a value in an earlier one.
+        let uploads_again = !lost.is_empty()
+            && (round.policy.uploads || next.is_tiered)
+            && !rules::is_less_compacted(next, state);
         if !round.is_due || !(leaves_tails || uploads_again) {
             return Ok(false);
         }
@@ -369,7 +411,7 @@ impl Archiver {
         if round.is_due && is_awaited && !is_old {
             return Some(round.awaited_offset);
         }
-        // Tails leave out a log whose cleaner has overtaken them.
+        // Tombstones that the cleaner has passed are uploaded before they expire.
         let is_urgent = bytes >= round.policy.object_bytes || state.cleaned > from;
         (is_urgent || (round.is_due && is_old)).then_some(state.stable_end)
     }

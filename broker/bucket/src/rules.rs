@@ -26,6 +26,8 @@ pub struct LocalLog {
     pub bytes: u64,
     /// How far the log is compacted.
     pub cleaned: i64,
+    /// Tombstones before it may have been removed.
+    pub expired: i64,
     /// The log of a mirror has given up the records from this offset on, in this leadership.
     pub cut: Option<i64>,
 }
@@ -107,7 +109,7 @@ pub fn retained_from(manifest: &Manifest, local_bytes: u64, policy: &Policy, now
     start
 }
 
-/// Whether the bucket may have records that compaction has removed from a log that is whole.
+/// Whether a backup may have records that compaction has removed from the log.
 pub fn is_less_compacted(manifest: &Manifest, log: &LocalLog) -> bool {
     log.cleaned > manifest.cleaned_offset
         && !manifest.extents.is_empty()
@@ -115,14 +117,22 @@ pub fn is_less_compacted(manifest: &Manifest, log: &LocalLog) -> bool {
         && !manifest.is_tiered
 }
 
-/// Whether such a backup is to be replaced: it has twice the log's size, it has kept deleted keys
-/// for a day, the cleaner may have removed a tombstone that it lacks, or consumers are about to
-/// read it as a tiered topic.
-pub fn needs_rewrite(manifest: &Manifest, log: &LocalLog, policy: &Policy, now_ms: i64) -> bool {
+/// Whether such a backup cannot be continued: the cleaner has removed a tombstone that it lacks, or
+/// consumers are about to read it as a tiered topic.
+pub fn needs_rewrite(manifest: &Manifest, log: &LocalLog, policy: &Policy) -> bool {
+    is_less_compacted(manifest, log) && (log.expired > manifest.end_offset || policy.is_tiered)
+}
+
+/// Whether such a backup has twice the log's size, or has kept deleted keys for a day.
+pub fn is_worth_a_rewrite(manifest: &Manifest, log: &LocalLog, now_ms: i64) -> bool {
     let is_large = manifest.bytes() >= log.bytes.saturating_mul(2);
     let is_old = now_ms.abs_diff(manifest.rewritten_at_ms) >= DAY_MS;
-    is_less_compacted(manifest, log)
-        && (is_large || is_old || log.cleaned > manifest.end_offset || policy.is_tiered)
+    is_less_compacted(manifest, log) && (is_large || is_old)
+}
+
+/// Whether the log has lost records that the manifest may have.
+pub fn has_hole(manifest: &Manifest, log: &LocalLog) -> bool {
+    log.whole_from > manifest.start_offset.max(log.start)
 }
 
 /// Whether a restore would have no use for a piece of a tail: the manifest has its records, or an

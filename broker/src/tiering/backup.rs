@@ -192,13 +192,16 @@ async fn add(tails: &mut Tails<'_>, partition: &Arc<Partition>, cursor: Cursor) 
     // Behind the cleaner, a piece might lack the tombstone for a value that the bucket has.
     let can_follow = service.uploads(partition)
         && !partition.is_stalled()
-        && from >= state.start.max(state.cleaned);
+        && from >= state.start.max(state.expired);
     if from >= state.stable_end || !can_follow || led.bytes_from(from) > BACKLOG_BYTES_MAX {
         return from;
     }
     // The partition's own upload meets the same failure, and reports it.
     let piece = read_piece(&led, from..state.stable_end, BACKLOG_BYTES_MAX).await;
-    let Some(piece) = piece.ok().filter(|piece| piece.end_offset() > from) else { return from };
+    let is_current = led.state().is_some_and(|now| now.expired <= from);
+    let Some(piece) = piece.ok().filter(|it| it.end_offset() > from && is_current) else {
+        return from;
+    };
     let (end_offset, (piece, content), key) = (piece.end_offset(), piece.finish(), partition.key());
     let entry = TailEntry {
         topic_id: key.topic_id,

@@ -80,7 +80,7 @@ pub(super) async fn evict(
     let manifest = partition.manifest().await?;
     let end = tasks::block_in_place(|| partition.evictable_end(&manifest, limits));
     if end <= start {
-        if is_urgent(service, partition) {
+        if is_urgent(service, partition) && partition.active_base_offset() <= start {
             // While records arrive, the bucket never has all of the active segment.
             tasks::block_in_place(|| partition.close_segment_of(URGENT_BYTES_MIN));
         }

@@ -171,7 +171,9 @@ impl Job {
             self.note(Work::Uploads, Ok(()));
             self.note(Work::Objects, Ok(()));
         }
-        let is_due = now_ms >= archiving.due_at_ms || eviction::is_urgent(service, partition);
+        let has_failed = self.failures.lock()[Work::Uploads as usize].is_some();
+        let is_due = now_ms >= archiving.due_at_ms
+            || (!has_failed && eviction::is_urgent(service, partition));
         let start = partition.log_start_offset();
         // A restore must bring back neither deleted records nor keys whose tombstones have gone.
         let cannot_wait = || {
@@ -212,7 +214,7 @@ impl Job {
                 }
                 if step != Ok(true) {
                     // What has failed is tried again soon.
-                    if step.is_err() {
+                    if step.is_err() || result.is_err() {
                         archiving.due_at_ms =
                             archiving.due_at_ms.min(monotonic_ms() + 5 * TICK_MAX_MS);
                     }

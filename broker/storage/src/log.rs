@@ -126,6 +126,7 @@ impl Log {
         let offsets = Arc::new(OffsetTracker::new(loaded.offsets));
         if let Some(cleaned) = folder.dir().cleaner_offset(folder.topic_partition()) {
             offsets.note_cleaned(cleaned, loaded.offsets.truncations);
+            offsets.note_expired(offsets.get().cleaned);
         }
         let epochs = Arc::new(LeaderEpochCache::new(loaded.epochs, loaded.epochs_are_dirty));
         let transactions = loaded.producers.transactions();
@@ -609,6 +610,11 @@ impl Log {
     /// Called at the end of a compaction that began when the log counted `truncations`.
     pub(crate) fn note_cleaned(&self, cleaned: i64, truncations: u64) {
         self.offsets.note_cleaned(cleaned, truncations);
+    }
+
+    /// The log may lack tombstones or markers before `offset`, or is about to remove some.
+    pub fn note_expired(&self, offset: i64) {
+        self.offsets.note_expired(offset);
     }
 
     /// Whether this compacted log has not been written for longer than `delete.retention.ms`, so

@@ -31,6 +31,8 @@ pub struct LogOffsets {
     /// Everything before it is compacted on all other replicas; 0 until that is known. Tombstones
     /// and transaction markers from here on stay.
     pub cleaned_elsewhere: i64,
+    /// Tombstones and markers before it may have been removed. After a start, as far as `cleaned`.
+    pub expired: i64,
     /// How often the log was truncated. A flush that began before a truncation says nothing about
     /// the records that were appended after it.
     pub truncations: u64,
@@ -63,6 +65,7 @@ impl LogOffsets {
         self.recovery_point = self.recovery_point.min(end);
         self.high_watermark = self.high_watermark.min(end);
         self.cleaned = self.cleaned.min(end);
+        self.expired = self.expired.min(end);
         self.truncations += 1;
     }
 
@@ -175,6 +178,10 @@ impl OffsetTracker {
         });
     }
 
+    pub(crate) fn note_expired(&self, offset: i64) {
+        self.update(|offsets| offsets.expired = offsets.expired.max(offset).min(offsets.end));
+    }
+
     pub(crate) fn set_cleaned_elsewhere(&self, offset: i64) {
         self.update(|offsets| offsets.cleaned_elsewhere = offset);
     }
@@ -185,7 +192,9 @@ impl OffsetTracker {
 
     /// All records are about to be deleted: none counts as recoverable any more.
     pub(crate) fn begin_reset(&self) {
-        self.update(|offsets| (offsets.recovery_point, offsets.cleaned) = (offsets.start, 0));
+        self.update(|offsets| {
+            (offsets.recovery_point, offsets.cleaned, offsets.expired) = (offsets.start, 0, 0);
+        });
     }
 
     /// The log is empty, and the next record gets this offset.

@@ -362,6 +362,21 @@ pub fn batches(bytes: Bytes) -> Batches {
     Batches { bytes, failed: false }
 }
 
+/// Batches that were read from `offset` on have a record for each offset from the returned one on.
+/// `None` if they lack none.
+pub fn last_gap_end(bytes: Bytes, mut offset: i64) -> Option<i64> {
+    let mut gap_end = None;
+    for RecordBatch { header, .. } in batches(bytes).flatten() {
+        if header.records_count <= header.last_offset_delta {
+            gap_end = Some(header.next_offset());
+        } else if header.base_offset > offset {
+            gap_end = Some(header.base_offset);
+        }
+        offset = header.next_offset();
+    }
+    gap_end
+}
+
 #[derive(Clone, Debug)]
 pub struct Batches {
     bytes: Bytes,

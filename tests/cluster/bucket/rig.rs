@@ -270,12 +270,22 @@ impl Rig {
         rig.produce(20).await;
         rig.until_evicted().await;
         // An upload that was repeated has left another file for the same offset.
-        let (bucket, pointer) = (rig.bucket().await, rig.pointer(TOPIC).unwrap());
-        let key = PartitionKey { topic_id: pointer.topic_id, partition: 0 };
-        let manifest = load_manifest(&bucket, key, pointer.manifest.as_ref().unwrap());
-        let manifest = manifest.await.unwrap();
-        let object = rig.objects(&manifest.extents[0].object).remove(0);
+        let object = rig.objects(&rig.first_object().await).remove(0);
         (rig, object)
+    }
+
+    /// The key of the first object in the committed manifest of [`TOPIC`].
+    pub(super) async fn first_object(&self) -> String {
+        let bucket = self.bucket().await;
+        let mut found;
+        // A manifest that has been replaced meanwhile may be gone.
+        until!({
+            let pointer = self.pointer(TOPIC).unwrap();
+            let key = PartitionKey { topic_id: pointer.topic_id, partition: 0 };
+            found = load_manifest(&bucket, key, pointer.manifest.as_ref().unwrap()).await.ok();
+            found.is_some()
+        });
+        found.unwrap().extents.remove(0).object
     }
 
     /// The files of [`TOPIC`] in the bucket whose names end like this.

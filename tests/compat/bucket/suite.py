@@ -142,6 +142,8 @@ def restore(arguments, base):
                 commits.append((time.time(), set(finished)))
         member.close()
         expect("have a cluster already" in rig.run("bucket", "restore").stderr, "a running cluster was restored")
+        # The worst moment is just before a broker's next backup.
+        until(lambda: (rig.status().get("backup_age_ms") or 0) > 4500, "a backup is almost due", PATIENCE_S)
         lost_at = rig.lose_all_machines()
         load.finish(is_cluster_alive=False)
 

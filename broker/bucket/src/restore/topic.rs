@@ -15,7 +15,7 @@ use ottla_common::topic_name::check_topic_name;
 use ottla_common::types::{TopicId, Uuid, is_internal_name};
 use ottla_metadata::config::Overrides;
 use ottla_metadata::image::MetadataImage;
-use ottla_protocol::record_batch::batches;
+use ottla_protocol::record_batch::{batches, last_gap_end};
 use ottla_protocol::records::RecordLimits;
 use serde::Serialize;
 
@@ -24,7 +24,7 @@ use crate::archiver::writer::ManifestWriter;
 use crate::bucket::Bucket;
 use crate::error::BucketError;
 use crate::format::manifest::Manifest;
-use crate::format::piece::PieceBuilder;
+use crate::format::piece::{Chunk, PieceBuilder};
 use crate::limits::REQUEST_TIMEOUT;
 use crate::names::{PartitionKey, topic_prefix};
 use crate::reader::{RemoteRead, RemoteReader};
@@ -169,7 +169,8 @@ pub async fn restore(
     {
         warnings.push(
             "the copy may lack records from before that time: timestamps are out of order, \
-             compaction has removed values that were replaced later, or the backup is behind"
+             the backup is behind or damaged, or the topic is compacted. A compacted one may also \
+             have values that were replaced or deleted by then"
                 .to_owned(),
         );
     }
@@ -231,12 +232,13 @@ async fn copy_all(
         let to = PartitionKey { topic_id, partition };
         let mut writer = ManifestWriter::new(bucket.clone(), to, fastrand::u64(..));
         let mut copy = Manifest::empty(to, found.manifest.start_offset);
-        let mut until = found.manifest.end_offset;
+        let (mut until, mut is_compacted) = (found.manifest.end_offset, false);
         while copy.end_offset < until {
             let mut piece = PieceBuilder::new(copy.end_offset);
             while piece.end_offset() < until && piece.bytes() < wanted.object_bytes {
                 let chunk =
                     reader.read(&found.manifest, RemoteRead::at(piece.end_offset())).await?;
+                is_compacted |= has_gap(&chunk, piece.end_offset());
                 let is_late = |time: i64| wanted.until_ms.is_some_and(|until| time > until);
                 let mut all = batches(chunk.batches.clone()).flatten();
                 if let Some(late) = all.find(|batch| is_late(batch.header.max_timestamp)) {
@@ -252,12 +254,12 @@ async fn copy_all(
         let name = writer.write(&mut copy).await?;
         let mut outcome = outcome(&wanted.name, &copy);
         if until < found.manifest.end_offset {
-            // The later records are not wanted, but some of them may have earlier timestamps.
-            let earliest = earliest_time(&reader, &found.manifest, until).await?;
-            outcome.complete_at_ms = wanted.until_ms.map(|ms| ms.min(earliest.saturating_sub(1)));
-            // Compaction has removed the values that later records replaced.
-            if found.manifest.cleaned_offset > 0 {
-                outcome.complete_at_ms = None;
+            // The later records are not wanted. But compaction may have removed values that they
+            // replaced, and some of them may have earlier timestamps.
+            if !is_compacted {
+                let earliest = earliest_time(&reader, &found.manifest, until).await.ok().flatten();
+                let before = earliest.map(|earliest| earliest.saturating_sub(1));
+                outcome.complete_at_ms = wanted.until_ms.min(before);
             }
         } else {
             outcome = outcome.with_losses(&found, promises.get(&from));
@@ -267,15 +269,23 @@ async fn copy_all(
     Ok(())
 }
 
-/// The smallest timestamp of the records from `offset` on.
+/// Whether compaction has removed records from what was read at `offset`.
+fn has_gap(chunk: &Chunk, offset: i64) -> bool {
+    chunk.batches.is_empty() || last_gap_end(chunk.batches.clone(), offset).is_some()
+}
+
+/// The smallest timestamp of the records from `offset` on. `None` if compaction has removed some.
 async fn earliest_time(
     reader: &RemoteReader,
     manifest: &Manifest,
     mut offset: i64,
-) -> Result<i64, BucketError> {
+) -> Result<Option<i64>, BucketError> {
     let mut earliest = i64::MAX;
     while offset < manifest.end_offset {
         let chunk = reader.read(manifest, RemoteRead::at(offset)).await?;
+        if has_gap(&chunk, offset) {
+            return Ok(None);
+        }
         let unreadable = |error| BucketError::Refused(format!("after offset {offset}: {error}"));
         for batch in batches(chunk.batches).flatten().filter(|batch| !batch.header.is_control()) {
             for record in batch.record_buffer(RecordLimits::default()).map_err(unreadable)?.views()
@@ -285,5 +295,5 @@ async fn earliest_time(
         }
         offset = chunk.next_offset;
     }
-    Ok(earliest)
+    Ok(Some(earliest))
 }

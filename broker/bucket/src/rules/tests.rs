@@ -87,14 +87,14 @@ fn a_replica_evicts_only_what_the_manifest_has_in_the_same_epochs() {
 }
 
 #[test]
-fn a_backup_is_written_again_if_the_cleaner_has_passed_its_end_or_consumers_will_read_it() {
+fn a_backup_is_written_again_if_it_has_missed_a_tombstone_or_consumers_will_read_it() {
     let backup = Manifest { is_tiered: false, ..manifest(&[10, 20]) };
-    let needs = |cleaned, is_tiered| {
-        let log = LocalLog { cleaned, bytes: 200, ..log(0, 30) };
-        needs_rewrite(&backup, &log, &Policy { is_tiered, ..Policy::default() }, 0)
+    let needs = |cleaned, expired, is_tiered| {
+        let log = LocalLog { cleaned, expired, ..log(0, 30) };
+        needs_rewrite(&backup, &log, &Policy { is_tiered, ..Policy::default() })
     };
-    assert!(needs(21, false) && needs(5, true));
-    assert!(!needs(20, false) && !needs(0, true));
+    assert!(needs(25, 21, false) && needs(5, 0, true));
+    assert!(!needs(25, 20, false) && !needs(0, 0, true));
 }
 
 /// AutoMQ 3339, Redpanda 8945.

@@ -12,7 +12,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use ottla_common::clock::wall_time_ms;
 use ottla_common::types::BrokerId;
-use ottla_protocol::record_batch::batches;
+use ottla_protocol::record_batch::{batches, last_gap_end};
 use ottla_storage::error::{AppendError, StorageError};
 
 use super::{FlushSignal, Partition, Role};
@@ -189,8 +189,15 @@ impl Partition {
     fn append_new(&self, records: Bytes, leader_epoch: i32) -> Result<(), AppendError> {
         let records = new_records(records, self.log().log_end_offset(), leader_epoch)?;
         if !records.is_empty() {
-            let info =
-                self.append_watched(|log| log.append_as_follower(records, wall_time_ms()))?;
+            let log = self.log();
+            // The leader's cleaner has been there.
+            let gap_end = || last_gap_end(records.clone(), log.log_end_offset());
+            let gap_end = log.config().cleanup_compact.then(gap_end).flatten();
+            let info = self.append_watched(|log| log.append_as_follower(records, wall_time_ms()));
+            if let Some(offset) = gap_end {
+                log.note_expired(offset);
+            }
+            let info = info?;
             if self.needs_disk() || info.flush_due {
                 self.request_flush();
             }

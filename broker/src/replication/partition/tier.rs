@@ -168,7 +168,8 @@ impl Partition {
             // A start that has moved because segments were lost is no deletion either.
             is_evicted: self.has_remote_part() || missing.iter().any(|it| it.first < offsets.start),
             bytes: log.size_bytes(),
-            cleaned: offsets.cleaned,
+            cleaned: offsets.cleaned.max(offsets.expired),
+            expired: offsets.expired,
             cut: cut.map(|(_, offset)| offset),
         }
     }

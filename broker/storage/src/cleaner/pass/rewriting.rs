@@ -115,6 +115,9 @@ impl Pass<'_> {
             let may_expire = header.last_offset() < self.cleaned_everywhere;
             let is_expired = header.delete_horizon_ms().is_some_and(|ms| ms <= self.now_ms);
             self.done.kept_for_replicas += usize::from(is_expired && !may_expire);
+            if is_expired && may_expire {
+                self.log.note_expired(header.next_offset());
+            }
             let judge = Judge {
                 may_expire,
                 keys: &self.keys,
