@@ -292,6 +292,10 @@ impl Archiver {
         round: Round,
     ) -> Result<bool, BucketError> {
         let Self { bucket, uploads, writer, began_ms, lost, .. } = self;
+        // The commit writes them again.
+        if let Some(place) = next.pages.iter().position(|page| lost.contains(&page.object)) {
+            next.pages.truncate(place);
+        }
         // Right after a restore, the bucket has enough to do.
         let led_ms = round.monotonic_ms - *began_ms.get_or_insert(round.monotonic_ms);
         let leaves_tails = next.uses_tails() && led_ms >= round.policy.object_ms;

@@ -276,7 +276,10 @@ impl Job {
             let (bucket, slots) = (service.bucket.clone(), service.upload_slots.clone());
             Archiver::new(bucket, slots, partition.key(), fastrand::u64(..))
         });
+        // Otherwise a long upload of a busy compacted log would always have to begin again.
+        let hold = partition.hold_tombstones_for_upload();
         let has_more = archiver.round(&led, round).await?;
+        drop(hold);
         self.note(Work::Objects, archiver.loss(&led).map_or(Ok(()), Err));
         let Some(committed) = archiver.committed() else { return Ok(has_more) };
         partition.note_manifest(committed);

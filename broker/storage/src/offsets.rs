@@ -31,6 +31,8 @@ pub struct LogOffsets {
     /// Everything before it is compacted on all other replicas; 0 until that is known. Tombstones
     /// and transaction markers from here on stay.
     pub cleaned_elsewhere: i64,
+    /// Those from here on stay as well, while an upload reads the log.
+    pub held_from: Option<i64>,
     /// Tombstones and markers before it may have been removed. After a start, as far as `cleaned`.
     pub expired: i64,
     /// How often the log was truncated. A flush that began before a truncation says nothing about
@@ -44,6 +46,11 @@ impl LogOffsets {
         let high_watermark = high_watermark.clamp(start, end);
         let (recovery_point, synced, flushed) = (end, end, end);
         Self { start, recovery_point, synced, flushed, high_watermark, end, ..Self::default() }
+    }
+
+    /// Tombstones and markers from here on stay, even if they have expired.
+    pub(crate) fn kept_from(&self) -> i64 {
+        self.cleaned_elsewhere.min(self.held_from.unwrap_or(i64::MAX))
     }
 
     fn check(&self) {
@@ -180,6 +187,10 @@ impl OffsetTracker {
 
     pub(crate) fn note_expired(&self, offset: i64) {
         self.update(|offsets| offsets.expired = offsets.expired.max(offset).min(offsets.end));
+    }
+
+    pub(crate) fn hold_tombstones(&self, holds: bool) {
+        self.update(|offsets| offsets.held_from = holds.then_some(offsets.cleaned));
     }
 
     pub(crate) fn set_cleaned_elsewhere(&self, offset: i64) {

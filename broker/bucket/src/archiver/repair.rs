@@ -24,9 +24,6 @@ pub(super) async fn upload_again(
     manifest: &mut Manifest,
     lost: &BTreeSet<String>,
 ) -> Result<bool, BucketError> {
-    if let Some(place) = manifest.pages.iter().position(|page| lost.contains(&page.object)) {
-        manifest.pages.truncate(place);
-    }
     let mut count = 0;
     for place in 0..manifest.extents.len() {
         let extent = &manifest.extents[place];

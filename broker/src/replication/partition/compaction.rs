@@ -9,6 +9,7 @@
 use ottla_common::clock::wall_time_ms;
 use ottla_metadata::image::PartitionImage;
 use ottla_storage::error::StorageError;
+use ottla_storage::log::tier::TombstoneHold;
 use tracing::warn;
 
 use super::{FollowError, Partition, Role};
@@ -36,6 +37,10 @@ impl Partition {
             self.signal_fetcher();
             self.tell_followers(FollowerUpdate::MoreCommitted);
         }
+    }
+
+    pub(crate) fn hold_tombstones_for_upload(&self) -> TombstoneHold {
+        self.log().hold_tombstones()
     }
 
     /// Takes [`Partition::cleaned_everywhere`] from the leader. Fails if the role has changed.

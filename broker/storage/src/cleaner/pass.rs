@@ -86,7 +86,7 @@ pub(crate) fn view(log: &Log) -> Result<LogView, StorageError> {
         last_stable_offset: log.last_stable_offset(),
         cleaned_offset,
         tombstones_due_ms: wants_first
-            .then(|| log.cleaning().tombstones_due_ms(log.offsets().cleaned_elsewhere)),
+            .then(|| log.cleaning().tombstones_due_ms(log.offsets().kept_from())),
     })
 }
 
@@ -107,7 +107,7 @@ pub(crate) fn clean(
         log,
         config: log.config(),
         truncations: offsets.truncations,
-        cleaned_everywhere: offsets.cleaned_elsewhere.min(cleanable.first_dirty_offset),
+        cleaned_everywhere: offsets.kept_from().min(cleanable.first_dirty_offset),
         now_ms,
         spend,
         transactions: CleanedTransactions::default(),

@@ -2,6 +2,7 @@
 //! start, and the file `evicted` says that the records before it were not deleted. So recovery, the
 //! journal and the inventory treat an eviction like retention.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
@@ -62,7 +63,24 @@ pub struct EarlierRecords {
     pub producers: ProducerSeed,
 }
 
+/// See [`Log::hold_tombstones`].
+#[derive(Debug)]
+pub struct TombstoneHold(Arc<Log>);
+
+impl Drop for TombstoneHold {
+    fn drop(&mut self) {
+        self.0.offsets.hold_tombstones(false);
+    }
+}
+
 impl Log {
+    /// Until the result is dropped, the cleaner keeps the tombstones and markers that it has not
+    /// passed yet. So one reader of the whole log that has seen a value also sees its deletion.
+    pub fn hold_tombstones(self: Arc<Self>) -> TombstoneHold {
+        self.offsets.hold_tombstones(true);
+        TombstoneHold(self)
+    }
+
     /// Whether records before the log's start may be in the bucket.
     pub fn is_evicted(&self) -> bool {
         self.is_evicted.load(Ordering::Acquire)

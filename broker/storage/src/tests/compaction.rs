@@ -235,6 +235,25 @@ fn tombstones_and_markers_stay_until_the_other_replicas_have_compacted_past_them
 }
 
 #[test]
+fn a_tombstone_stays_while_an_upload_reads_the_log() {
+    let fixture = Fixture::new(compacted());
+    let log = std::sync::Arc::new(fixture.open());
+    let hold = log.clone().hold_tombstones();
+    put(&log, BatchOptions::default(), &[("a", None)]);
+    let is_left_at = |now_ms| {
+        put(&log, BatchOptions::default(), &[("b", Some("1"))]);
+        roll(&log);
+        clean(&log, now_ms);
+        contents(&log).contains("a-@0")
+    };
+    assert!((1..4).all(|turn| is_left_at(NOW_MS + turn * 10_000)));
+    assert_eq!(log.offsets().expired, 0);
+    drop(hold);
+    assert!(!is_left_at(NOW_MS + 40_000));
+    assert_eq!(log.offsets().expired, 1);
+}
+
+#[test]
 fn an_open_transaction_holds_compaction_up() {
     let fixture = Fixture::new(compacted());
     let log = fixture.open();
