@@ -2,8 +2,8 @@
 """Measures tiered storage and a restore against MinIO, behind a proxy that adds a delay to each request.
 
 cold      The first record and the rate of a consumer of evicted records, each after a restart of the broker, beside a plain
-          download of the same objects with 32 ranges of 1 MiB in flight. The consumer is connected before the clock starts.
-          The broker's peak memory, also with a tenth of the data.
+          download of the same objects with 32 ranges of 1 MiB in flight, and one with 12 of 4 MiB, as the broker has. The consumer
+          is connected before the clock starts. The broker's peak memory, also with a tenth of the data.
 latency   Of acks=all at 5 MiB/s: without a bucket, with uploads, and while the bucket hangs.
 requests  Those of one broker under that load, in four times --seconds, scaled to 30 days.
 restore   Three brokers: from the start of a new coordinator until each partition has served a record and taken one.
@@ -39,6 +39,8 @@ MIB, RECORD_BYTES, MONTH_S = 1 << 20, 16 << 10, 30 * 24 * 3600
 TIERED = ["remote.storage.enable=true", "local.retention.ms=2000", f"segment.bytes={64 * MIB}"]
 # Few, so that each fills an object every few seconds.
 STEADY_PARTITIONS = 2
+# Of the plain downloads: how many are in flight, and their MiB.
+RANGES = [(32, 1), (12, 4)]
 
 
 def show(what, values, unit, digits=0):
@@ -73,7 +75,7 @@ def signed(host, path, query=""):
     return {**headers, "authorization": f"AWS4-HMAC-SHA256 Credential={KEY}/{scope}, SignedHeaders={names}, Signature={key.hex()}"}
 
 
-def plain_download(port, megabytes):
+def plain_download(port, megabytes, at_once, range_bytes):
     """MiB a second."""
     host, own = f"127.0.0.1:{port}", threading.local()
 
@@ -88,10 +90,10 @@ def plain_download(port, megabytes):
     while page := re.findall(r"<Key>([^<]*)</Key>.*?<Size>(\d+)</Size>", get(f"/{NAME}", f"list-type=2{after}").decode()):
         objects += [(key, int(size)) for key, size in page if key.endswith(".log")]
         after = f"&start-after={page[-1][0].replace('/', '%2F')}"
-    ranges = [(f"/{NAME}/{key}", at) for key, size in objects for at in range(0, size, MIB)]
+    ranges = [(f"/{NAME}/{key}", at) for key, size in objects for at in range(0, size, range_bytes)]
     began = time.monotonic()
-    with concurrent.futures.ThreadPoolExecutor(32) as pool:
-        size = sum(pool.map(lambda each: len(get(each[0], range=f"bytes={each[1]}-{each[1] + MIB - 1}")), ranges))
+    with concurrent.futures.ThreadPoolExecutor(at_once) as pool:
+        size = sum(pool.map(lambda each: len(get(each[0], range=f"bytes={each[1]}-{each[1] + range_bytes - 1}")), ranges))
     expect(size >= megabytes * MIB, "the download lacks objects")
     return size / MIB / (time.monotonic() - began)
 
@@ -143,7 +145,8 @@ def cold(arguments):
                 figures["memory"].append(broker.memory_mb("VmHWM"))
 
             def download():
-                figures["plain"].append(apart(plain_download, rig.minio.proxy.server_port, megabytes))
+                for at_once, size in RANGES:
+                    figures[size].append(apart(plain_download, rig.minio.proxy.server_port, megabytes, at_once, size * MIB))
 
             rig.create("cold", 1, TIERED)
             apart(fill, rig.bootstrap, "cold", count)
@@ -156,8 +159,9 @@ def cold(arguments):
             show(f"peak memory while reading {megabytes} MiB", figures["memory"], " MB")
             if is_large:
                 show("one cold consumer", figures["consumer"], " MiB/s")
-                show("a plain download", figures["plain"], " MiB/s")
-                show("their ratio", [own / plain for own, plain in zip(figures["consumer"], figures["plain"])], "", 2)
+                for at_once, size in RANGES:
+                    show(f"a plain download, {at_once} ranges of {size} MiB at a time", figures[size], " MiB/s")
+                    show("their ratio", [own / plain for own, plain in zip(figures["consumer"], figures[size])], "", 2)
                 places = 2 * arguments.rounds + 1
                 show("first cold record", [1000 * read(count * place // places, 1) for place in range(places)], " ms")
 

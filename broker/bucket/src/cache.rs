@@ -102,6 +102,12 @@ impl<T: Clone + Send + Sync + 'static> Cache<T> {
         self.entries.lock().bytes
     }
 
+    /// Whether a download is under way or has succeeded.
+    pub(crate) fn has(&self, key: &CacheKey) -> bool {
+        let entries = self.entries.lock();
+        entries.all.get(key).is_some_and(|it| !matches!(*it.download.0.borrow(), Some(Err(_))))
+    }
+
     /// Finds or starts a download; `None` if there is no room now.
     pub(crate) fn start(
         &self,

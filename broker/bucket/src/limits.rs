@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
-/// The unit of downloads, checksums and the cache. One answers a usual fetch.
+/// The smallest download, and the unit of checksums and the cache. One answers a usual fetch.
 pub const BLOCK_BYTES: usize = 1 << 20;
-/// With 50 ms for a request, so many blocks in flight give one reader 600 MB/s.
-pub const READ_AHEAD_BLOCKS_MAX: usize = 32;
+/// A reader that keeps going gets about so many blocks with one request.
+pub const RUN_BLOCKS: usize = 4;
+/// With 100 ms for such a request, so many blocks in flight give one reader 500 MB/s.
+pub const READ_AHEAD_BLOCKS_MAX: usize = 48;
 /// Requests for readers that are in flight. Each has a connection.
 pub const DOWNLOADS_MAX: usize = 64;
 /// Objects that a broker builds or sends at once. Each takes twice `bucket.object.bytes`.

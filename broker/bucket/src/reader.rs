@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use ottla_protocol::crc32c;
 use ottla_protocol::record_batch::{BatchError, RecordBatch, batches};
 use ottla_protocol::records::RecordLimits;
@@ -22,7 +23,7 @@ use crate::error::BucketError;
 use crate::format;
 use crate::format::manifest::{Extent, Manifest};
 use crate::format::piece::{Block, Chunk, PieceIndex};
-use crate::limits::{BLOCK_BYTES, DOWNLOADS_MAX, READ_AHEAD_BLOCKS_MAX};
+use crate::limits::{BLOCK_BYTES, DOWNLOADS_MAX, READ_AHEAD_BLOCKS_MAX, RUN_BLOCKS};
 use crate::names::PartitionKey;
 use crate::store::Call;
 
@@ -94,15 +95,21 @@ pub(crate) async fn load_block(
 /// An extent's index and all its blocks, in one request.
 pub(crate) async fn load_piece(bucket: &Bucket, extent: &Extent) -> Result<Bytes, BucketError> {
     let piece = bucket.get(&extent.object, Some(extent.position..extent.end_position())).await?;
-    let part = |from: u64, bytes: u64| {
-        let range = usize::try_from(from).ok().zip(usize::try_from(from + bytes).ok());
-        range.and_then(|(from, end)| piece.get(from..end)).unwrap_or_default()
-    };
-    let index: PieceIndex = format::unwrap(&extent.object, part(0, extent.index_bytes))?;
+    let index: PieceIndex = format::unwrap(&extent.object, part_of(&piece, 0, extent.index_bytes))?;
     for block in &index.blocks {
-        check_block(extent, block, part(extent.index_bytes + block.position, block.bytes))?;
+        check_block(
+            extent,
+            block,
+            part_of(&piece, extent.index_bytes + block.position, block.bytes),
+        )?;
     }
     Ok(piece)
+}
+
+/// Empty if `all` is too short.
+fn part_of(all: &[u8], from: u64, bytes: u64) -> &[u8] {
+    let range = usize::try_from(from).ok().zip(usize::try_from(from + bytes).ok());
+    range.and_then(|(from, end)| all.get(from..end)).unwrap_or_default()
 }
 
 fn check_block(extent: &Extent, block: &Block, bytes: &[u8]) -> Result<(), BucketError> {
@@ -247,6 +254,8 @@ impl RemoteReader {
     /// Starts the downloads of `count` blocks from `offset` on, across objects. The blocks of an
     /// object whose index has not arrived yet follow with a later read.
     fn read_ahead(&self, manifest: &Manifest, offset: i64, mut count: usize) {
+        // Larger requests cost less, but several must be in flight.
+        let run_bytes = if count >= 4 * RUN_BLOCKS { (RUN_BLOCKS * BLOCK_BYTES) as u64 } else { 1 };
         for extent in manifest.extents_from(offset) {
             if count == 0 {
                 return;
@@ -258,18 +267,53 @@ impl RemoteReader {
                 continue;
             };
             let blocks = blocks_from(&index, offset.max(extent.base_offset));
-            for &block in blocks {
+            for run in blocks.chunk_by(|a, b| a.position / run_bytes == b.position / run_bytes) {
                 // A block with one large batch counts as several.
-                let size = usize::try_from(block.bytes).unwrap_or(usize::MAX).div_ceil(BLOCK_BYTES);
-                let Some(left) = count.checked_sub(size) else { return };
-                let load = || self.fetch_block(extent, block);
-                if self.blocks.start(&block_key(extent, &block), block.bytes, &load).is_none() {
-                    return;
-                }
+                let size: u64 = run.iter().map(|it| it.bytes.div_ceil(BLOCK_BYTES as u64)).sum();
+                let left = count.checked_sub(usize::try_from(size).unwrap_or(usize::MAX));
+                let Some(left) = left.filter(|_| self.start_run(extent, run)) else { return };
                 count = left;
             }
             count = count.saturating_sub(blocks.is_empty().into());
         }
+    }
+
+    /// Starts one request for those of these consecutive blocks that the cache lacks. Returns
+    /// whether it had room for all.
+    fn start_run(&self, extent: &Extent, run: &[Block]) -> bool {
+        let known = run.iter().take_while(|it| self.blocks.has(&block_key(extent, it))).count();
+        let run = &run[known..];
+        let [first, .., last] = run else {
+            return run.iter().all(|&block| {
+                let load = || self.fetch_block(extent, block);
+                self.blocks.start(&block_key(extent, &block), block.bytes, &load).is_some()
+            });
+        };
+        let (object, start) = block_key(extent, first);
+        let range = start..block_key(extent, last).1 + last.bytes;
+        let (bucket, slots) = (self.bucket.clone(), self.slots.clone());
+        let request = async move {
+            let _slot = slots.acquire().await;
+            bucket.get(&object, Some(range)).await
+        };
+        let request = request.shared();
+        run.iter().all(|&block| {
+            let load = || -> Call<'static, Bytes> {
+                let (request, alone) = (request.clone(), self.fetch_block(extent, block));
+                let (extent, from) = (extent.clone(), block.position - first.position);
+                Box::pin(async move {
+                    let bytes = match request.await {
+                        // A slice would keep the others' memory after they have left the cache.
+                        Ok(all) => Bytes::copy_from_slice(part_of(&all, from, block.bytes)),
+                        // The object may end behind this block.
+                        Err(error) if error.is_loss() => return alone.await,
+                        Err(error) => return Err(error),
+                    };
+                    check_block(&extent, &block, &bytes).map(|()| bytes)
+                })
+            };
+            self.blocks.start(&block_key(extent, &block), block.bytes, &load).is_some()
+        })
     }
 
     /// Starts the downloads of the indexes for about `count` blocks from `offset` on.

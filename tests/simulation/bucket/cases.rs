@@ -1,5 +1,6 @@
 //! Single cases, mostly bugs that other systems have had, in a world without other faults.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ottla_bucket::archiver::writer::{ManifestWriter, manifest_names};
@@ -155,4 +156,30 @@ async fn the_read_ahead_of_large_batches_leaves_room_for_the_next_reader() {
     let reader = RemoteReader::new(world.plain.clone(), 8 << 20);
     reader.read(&manifest, RemoteRead::at(0)).await.unwrap();
     assert!(reader.cached_bytes() < 4 << 20);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_long_read_gets_several_blocks_with_a_request_and_all_that_a_short_object_has() {
+    const COUNT: i64 = 48;
+    let (world, value) = (World::calm(7, None), vec![0; 1_000_000]);
+    let (mut piece, mut manifest) = (PieceBuilder::new(0), Manifest::empty(KEY, 0));
+    for base_offset in 0..COUNT {
+        let mut batch = BatchBuilder::new(BatchOptions { base_offset, ..Default::default() });
+        batch.append(0, None, Some(&value), &[]).unwrap();
+        piece.add(Chunk { batches: batch.build().unwrap(), ..Chunk::default() }, COUNT).unwrap();
+    }
+    let bucket = world.plain.clone();
+    ManifestWriter::new(bucket.clone(), KEY, 0).append(&mut manifest, piece, 0).await.unwrap();
+    let object = &manifest.extents[0].object;
+    let whole = bucket.get(object, None).await.unwrap();
+    bucket.put(object, whole.slice(..whole.len() - 1)).await.unwrap();
+    let (reader, before) =
+        (RemoteReader::new(bucket.clone(), 128 << 20), bucket.usage.gets.load(Ordering::Relaxed));
+    for offset in 0..COUNT - 1 {
+        let chunk = reader.read(&manifest, RemoteRead::at(offset)).await.unwrap();
+        assert_eq!(chunk.next_offset, offset + 1);
+    }
+    assert!(reader.read(&manifest, RemoteRead::at(COUNT - 1)).await.unwrap_err().is_loss());
+    let requests = bucket.usage.gets.load(Ordering::Relaxed) - before;
+    assert!(requests < 32, "{requests} requests");
 }
