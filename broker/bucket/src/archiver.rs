@@ -237,7 +237,8 @@ impl Archiver {
                 }
                 has_more |= self.upload(log, &mut next, until, round).await?;
                 // The cleaner has removed a tombstone meanwhile, perhaps before it was read.
-                if log.state().is_none_or(|now| now.expired > state.expired.max(base.end_offset)) {
+                let harmless = state.expired.max(base.end_offset).max(next.cleaned_offset);
+                if log.state().is_none_or(|now| now.expired > harmless) {
                     return Err(BucketError::Outdated);
                 }
             }

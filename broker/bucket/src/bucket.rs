@@ -97,6 +97,11 @@ impl Bucket {
         self.downloads.set(download_bytes_per_second);
     }
 
+    /// Bytes a second; `None` without a limit.
+    pub(crate) fn download_rate(&self) -> Option<u64> {
+        Some(self.downloads.bytes_per_second.load(Ordering::Relaxed)).filter(|rate| *rate > 0)
+    }
+
     pub(crate) fn store(&self) -> &dyn ObjectStore {
         &*self.store
     }

@@ -108,6 +108,11 @@ impl<T: Clone + Send + Sync + 'static> Cache<T> {
         entries.all.get(key).is_some_and(|it| !matches!(*it.download.0.borrow(), Some(Err(_))))
     }
 
+    /// Returns whether `bytes` more fit now.
+    pub(crate) fn make_room(&self, bytes: u64) -> bool {
+        self.entries.lock().make_room(bytes, self.budget)
+    }
+
     /// Finds or starts a download; `None` if there is no room now.
     pub(crate) fn start(
         &self,

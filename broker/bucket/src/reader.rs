@@ -248,7 +248,10 @@ impl RemoteReader {
         let stream = streams.entry(key).or_insert((now, 0));
         *stream = (now, stream.1.saturating_add(has_advanced.into()));
         let grown = 1_usize << stream.1.min(16);
-        grown.min(READ_AHEAD_BLOCKS_MAX).min(self.read_ahead / streams.len())
+        // Under a rate limit, all others wait for what is read ahead. That may take two seconds.
+        let paced = self.bucket.download_rate().map(|rate| rate / (BLOCK_BYTES as u64 / 2));
+        let paced = paced.and_then(|blocks| usize::try_from(blocks).ok()).unwrap_or(usize::MAX);
+        grown.min(READ_AHEAD_BLOCKS_MAX).min(self.read_ahead.min(paced) / streams.len())
     }
 
     /// Starts the downloads of `count` blocks from `offset` on, across objects. The blocks of an
@@ -271,18 +274,21 @@ impl RemoteReader {
                 // A block with one large batch counts as several.
                 let size: u64 = run.iter().map(|it| it.bytes.div_ceil(BLOCK_BYTES as u64)).sum();
                 let left = count.checked_sub(usize::try_from(size).unwrap_or(usize::MAX));
-                let Some(left) = left.filter(|_| self.start_run(extent, run)) else { return };
+                let Some(left) = left.filter(|_| self.start_missing(extent, run)) else { return };
                 count = left;
             }
             count = count.saturating_sub(blocks.is_empty().into());
         }
     }
 
-    /// Starts one request for those of these consecutive blocks that the cache lacks. Returns
+    /// Starts the downloads of those of these consecutive blocks that the cache lacks. Returns
     /// whether it had room for all.
+    fn start_missing(&self, extent: &Extent, blocks: &[Block]) -> bool {
+        let runs: Vec<_> = blocks.split(|it| self.blocks.has(&block_key(extent, it))).collect();
+        runs.into_iter().all(|run| self.start_run(extent, run))
+    }
+
     fn start_run(&self, extent: &Extent, run: &[Block]) -> bool {
-        let known = run.iter().take_while(|it| self.blocks.has(&block_key(extent, it))).count();
-        let run = &run[known..];
         let [first, .., last] = run else {
             return run.iter().all(|&block| {
                 let load = || self.fetch_block(extent, block);
@@ -291,6 +297,9 @@ impl RemoteReader {
         };
         let (object, start) = block_key(extent, first);
         let range = start..block_key(extent, last).1 + last.bytes;
+        if !self.blocks.make_room(range.end - range.start) {
+            return false;
+        }
         let (bucket, slots) = (self.bucket.clone(), self.slots.clone());
         let request = async move {
             let _slot = slots.acquire().await;

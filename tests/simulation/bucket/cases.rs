@@ -1,11 +1,14 @@
 //! Single cases, mostly bugs that other systems have had, in a world without other faults.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ottla_bucket::archiver::writer::{ManifestWriter, manifest_names};
+use ottla_bucket::bucket::Bucket;
 use ottla_bucket::format::manifest::Manifest;
 use ottla_bucket::format::piece::{Chunk, PieceBuilder};
+use ottla_bucket::names::PartitionKey;
 use ottla_bucket::reader::{RemoteRead, RemoteReader, load_manifest};
 use ottla_protocol::records::{BatchBuilder, BatchOptions};
 use tokio::time::{Instant, sleep};
@@ -158,18 +161,48 @@ async fn the_read_ahead_of_large_batches_leaves_room_for_the_next_reader() {
     assert!(reader.cached_bytes() < 4 << 20);
 }
 
+/// One object with so many records, each a block.
+async fn with_blocks(count: i64) -> (Arc<Bucket>, Manifest) {
+    let (bucket, value) = (World::calm(7, None).plain.clone(), vec![0; 1_000_000]);
+    // The world's leader would delete what it finds among its own objects.
+    let key = PartitionKey { partition: 1, ..KEY };
+    let (mut piece, mut manifest) = (PieceBuilder::new(0), Manifest::empty(key, 0));
+    for base_offset in 0..count {
+        let mut batch = BatchBuilder::new(BatchOptions { base_offset, ..Default::default() });
+        batch.append(0, None, Some(&value), &[]).unwrap();
+        piece.add(Chunk { batches: batch.build().unwrap(), ..Chunk::default() }, count).unwrap();
+    }
+    ManifestWriter::new(bucket.clone(), key, 0).append(&mut manifest, piece, 0).await.unwrap();
+    (bucket, manifest)
+}
+
+#[tokio::test(start_paused = true)]
+async fn readers_that_fill_the_cache_download_each_block_once() {
+    let (bucket, manifest) = with_blocks(120).await;
+    let reader = RemoteReader::new(bucket.clone(), 32 << 20);
+    for offset in (0..40).flat_map(|step| [step, 40 + step, 80 + step]) {
+        reader.read(&manifest, RemoteRead::at(offset)).await.unwrap();
+    }
+    let downloaded = bucket.usage.downloaded_bytes.load(Ordering::Relaxed);
+    // The first two read ahead into what the next has had.
+    assert!(downloaded < 160_000_000, "{downloaded} bytes");
+}
+
+#[tokio::test(start_paused = true)]
+async fn under_a_rate_limit_little_is_read_ahead() {
+    let (bucket, manifest) = with_blocks(24).await;
+    bucket.set_rates(0, 1 << 20);
+    let reader = RemoteReader::new(bucket, 128 << 20);
+    for offset in 0..8 {
+        reader.read(&manifest, RemoteRead::at(offset)).await.unwrap();
+    }
+    assert!(reader.cached_bytes() < 11_000_000, "{} bytes", reader.cached_bytes());
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_long_read_gets_several_blocks_with_a_request_and_all_that_a_short_object_has() {
     const COUNT: i64 = 48;
-    let (world, value) = (World::calm(7, None), vec![0; 1_000_000]);
-    let (mut piece, mut manifest) = (PieceBuilder::new(0), Manifest::empty(KEY, 0));
-    for base_offset in 0..COUNT {
-        let mut batch = BatchBuilder::new(BatchOptions { base_offset, ..Default::default() });
-        batch.append(0, None, Some(&value), &[]).unwrap();
-        piece.add(Chunk { batches: batch.build().unwrap(), ..Chunk::default() }, COUNT).unwrap();
-    }
-    let bucket = world.plain.clone();
-    ManifestWriter::new(bucket.clone(), KEY, 0).append(&mut manifest, piece, 0).await.unwrap();
+    let (bucket, manifest) = with_blocks(COUNT).await;
     let object = &manifest.extents[0].object;
     let whole = bucket.get(object, None).await.unwrap();
     bucket.put(object, whole.slice(..whole.len() - 1)).await.unwrap();
