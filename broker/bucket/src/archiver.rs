@@ -234,6 +234,9 @@ impl Archiver {
             if let Some(until) = self.due_until(log, &state, next.end_offset, &round) {
                 if next.extents.is_empty() {
                     (next.cleaned_offset, next.rewritten_at_ms) = (state.cleaned, round.wall_ms);
+                } else if next.end_offset < next.cleaned_offset {
+                    // The leader that began the upload may have compacted further than this one.
+                    next.cleaned_offset = next.cleaned_offset.min(state.cleaned);
                 }
                 has_more |= self.upload(log, &mut next, until, round).await?;
                 // The cleaner has removed a tombstone meanwhile, perhaps before it was read.
@@ -257,7 +260,7 @@ impl Archiver {
         Ok(has_more)
     }
 
-    /// Whether the whole log is to be uploaded again, in the place of what the bucket has.
+    /// Whether the whole log is to be uploaded again, to replace what the bucket has.
     fn is_rewrite(
         &self,
         opened: &Opened,

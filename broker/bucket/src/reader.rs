@@ -248,7 +248,7 @@ impl RemoteReader {
         let stream = streams.entry(key).or_insert((now, 0));
         *stream = (now, stream.1.saturating_add(has_advanced.into()));
         let grown = 1_usize << stream.1.min(16);
-        // Under a rate limit, all others wait for what is read ahead. That may take two seconds.
+        // Under a rate limit, other readers queue behind the read-ahead: keep it to two seconds.
         let paced = self.bucket.download_rate().map(|rate| rate / (BLOCK_BYTES as u64 / 2));
         let paced = paced.and_then(|blocks| usize::try_from(blocks).ok()).unwrap_or(usize::MAX);
         grown.min(READ_AHEAD_BLOCKS_MAX).min(self.read_ahead.min(paced) / streams.len())
