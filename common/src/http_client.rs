@@ -15,7 +15,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use tokio::net::TcpStream;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::tls::{Connector, ConnectorOptions, Stream};
+use crate::tls::{Connector, ConnectorOptions, HandshakeError, Stream};
 
 /// The limit on the responses of OAuth providers.
 const BODY_SIZE_MAX: usize = 1 << 20;
@@ -174,6 +174,15 @@ pub(crate) async fn post_form(
     let headers =
         [("authorization", authorization), ("content-type", "application/x-www-form-urlencoded")];
     HttpClient::new(tls.clone(), BODY_SIZE_MAX).send(Method::POST, url, &headers, form.into()).await
+}
+
+/// Adds the next step if the server's certificate is not trusted. A provider's CA has a setting of
+/// its own, `ca_key`, which people would not guess from "the trust store".
+pub fn with_ca_advice(error: FetchError, ca_key: &str) -> FetchError {
+    if error.downcast_ref().is_some_and(HandshakeError::is_unknown_authority) {
+        return format!("{error}; name the provider's CA in {ca_key}").into();
+    }
+    error
 }
 
 /// The path in a `file:` URL.

@@ -1,5 +1,5 @@
-// Single sign-on with a real identity provider, which rotates its refresh tokens. The provider is on 127.0.0.1 and the
-// console on localhost, so that the browser takes them for different sites.
+// Single sign-on with a real identity provider, which rotates its refresh tokens and has a certificate of a private CA. The
+// provider is on 127.0.0.1 and the console on localhost, so that the browser takes them for different sites.
 const fs = require("node:fs");
 const path = require("node:path");
 const { after, before, test } = require("node:test");
@@ -9,13 +9,16 @@ const { issuerAt, startProvider } = require(process.env.KEYCLOAK_ARCHIVE ? "./pr
 
 const SECRET = "the secret: of+the console";
 const NAMES = ["alice", "bob", "carol", "dave", "erin", "frank"];
+const CA = path.join(scratch, "ca.pem");
 const logs = [];
 let issuer, provider, main, grouped, proxy;
 
 process.env.XDG_CONFIG_HOME = scratch;
 
 const onLocalhost = (url) => url.replace("127.0.0.1", "localhost");
-const properties = (address, more) => [`bootstrap.servers=${address}`, "security.protocol=SASL_PLAINTEXT", `oidc.issuer=${issuer}`, ...more];
+const properties = (address, more) => [
+  `bootstrap.servers=${address}`, "security.protocol=SASL_PLAINTEXT", `oidc.issuer=${issuer}`, `oidc.ca.location=${CA}`, ...more,
+];
 
 // A console for a cluster that `startCluster` starts later: the provider must know the one, and the other needs the provider.
 async function startSite(name) {
@@ -32,6 +35,7 @@ async function startCluster(site, ...more) {
   const settings = [
     `listeners=PLAINTEXT://${open},SASL_PLAINTEXT://${site.address}`, "sasl.enabled.mechanisms=OAUTHBEARER",
     `sasl.oauthbearer.jwks.endpoint.url=${provider.keysUrl}`, `sasl.oauthbearer.expected.issuer=${issuer}`,
+    `sasl.oauthbearer.jwks.endpoint.ca.location=${CA}`,
     "sasl.oauthbearer.expected.audience=kafka", "sasl.oauthbearer.sub.claim.name=preferred_username",
     "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users=User:ANONYMOUS",
     "schema.registry.security.protocol=SASL_PLAINTEXT", ...more,
@@ -45,13 +49,15 @@ async function startCluster(site, ...more) {
 }
 
 before(async () => {
+  run("env", ["-C", scratch, path.join(__dirname, "../compat/logins/certificates.sh")]);
   const port = freePort();
   issuer = issuerAt(port);
   [main, grouped] = [await startSite("main"), await startSite("grouped")];
   proxy = NGINX && onLocalhost(await startProxy(main.direct));
   const redirects = [main.url, grouped.url, ...(proxy ? [`${proxy}/kafka`] : [])].map((url) => `${url}/login/callback`);
   const users = Object.fromEntries(NAMES.map((name) => [name, { password: `password of ${name}`, enabled: true, groups: ["readers"] }]));
-  provider = await startProvider({ port, lifetime: 12, secret: SECRET, redirects, users });
+  const [certificate, key] = [path.join(scratch, "server.crt"), path.join(scratch, "server.key")];
+  provider = await startProvider({ port, certificate, key, lifetime: 12, secret: SECRET, redirects, users });
   await startCluster(main);
   for (const name of NAMES) main.ottla(["acls", "add", name, "--operation", "read", "--topic", "orders"]);
 });
@@ -60,7 +66,7 @@ after(cleanUp);
 // Runs a test on a page that reaches only this machine. A failure shows where the page was.
 function browse(name, work, options = {}) {
   test(name, options, async () => {
-    const page = await openPage(main.url);
+    const page = await openPage(main.url, { ignoreHTTPSErrors: true });
     await page.route((url) => !["localhost", "127.0.0.1"].includes(url.hostname), (route) => route.abort());
     try {
       await work(page);
@@ -188,6 +194,19 @@ browse("a lost group takes its rights from an open session and its tail", async 
   await page.locator("#warnings .note, #ending .note").first().waitFor();
   await until(async () => (await page.goto(`${grouped.url}/topics/orders`)).status() === 404);
   await page.shows("frank", "#sidebar");
+});
+
+test("without the provider's CA, a person, a service and a broker each learn the key for it", async () => {
+  const ottla = (profile, settings, ...words) => {
+    run("ottla", ["profiles", "set", profile, `bootstrap.servers=${main.address}`, "security.protocol=SASL_PLAINTEXT", ...settings]);
+    run("ottla", ["--profile", profile, ...words]);
+  };
+  const person = [`oidc.issuer=${issuer}`, "oidc.client.id=ottla-cli"];
+  assert.throws(() => ottla("person", person, "login"), /CA in oidc\.ca\.location/);
+  const service = [`token.endpoint.url=${issuer}`, "client.id=a", "client.secret=b"].map((setting) => `sasl.oauthbearer.${setting}`);
+  assert.throws(() => ottla("service", ["sasl.mechanism=OAUTHBEARER", "default.api.timeout.ms=2000", ...service], "topics", "list"), /CA in https\.ca\.location/);
+  const doubting = startCluster({ address: `127.0.0.1:${freePort()}` }, "sasl.oauthbearer.jwks.endpoint.ca.location=");
+  await assert.rejects(doubting, /CA in sasl\.oauthbearer\.jwks\.endpoint\.ca\.location/);
 });
 
 test("no log has a token or the client's secret", () => {

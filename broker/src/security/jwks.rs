@@ -129,6 +129,8 @@ impl ProviderKeys {
         }
         let option = |key: &str| Some(self.config.jwks_options.get(key)?.expose().to_owned());
         let tls = SslProperties(&option).connector_options()?;
-        Ok(KeySet::parse(&http_client::get(url, &tls).await?)?)
+        let json = http_client::get(url, &tls).await;
+        let json = json.map_err(|error| http_client::with_ca_advice(error, OauthConfig::CA_KEY))?;
+        Ok(KeySet::parse(&json)?)
     }
 }

@@ -18,6 +18,9 @@ use crate::oidc::{self, SignOn};
 use crate::text::percent_encoded;
 use crate::tls::ConnectorOptions;
 
+/// librdkafka's key for the CA of the provider's certificate.
+pub(super) const CA_KEY: &str = "https.ca.location";
+
 /// All connections of a client share one, and so its token.
 #[derive(Debug)]
 pub struct BearerSource {
@@ -128,7 +131,8 @@ impl TokenEndpoint {
         let basic = http_client::basic_authorization(id, secret.expose());
         let scope = scope.as_ref().map(|scope| format!("&scope={}", percent_encoded(scope)));
         let form = format!("grant_type=client_credentials{}", scope.unwrap_or_default());
-        let response = http_client::post_form(url, &basic, form, tls).await?;
+        let response = http_client::post_form(url, &basic, form, tls).await;
+        let response = response.map_err(|error| http_client::with_ca_advice(error, CA_KEY))?;
         let answer: Value = serde_json::from_slice(&response.body).unwrap_or_default();
         if response.status.is_success() {
             return Ok(answer);

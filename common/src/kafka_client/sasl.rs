@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use super::bearer::{BearerSource, TokenEndpoint};
+use super::bearer::{BearerSource, CA_KEY, TokenEndpoint};
 use super::iam::IamSigner;
 use super::kerberos;
 use crate::config::{ConfigError, Secret, Settings};
@@ -53,7 +53,7 @@ pub const SASL_KEYS: [&str; 22] = [
     METHOD,
     "sasl.oauthbearer.extensions",
     "sasl.oauthbearer.scope",
-    "https.ca.location",
+    CA_KEY,
     AWS_REGION,
     AWS_KEY_ID,
     AWS_SECRET_KEY,
@@ -251,7 +251,7 @@ impl SaslLogin {
             return Err(properties.invalid(TOKEN_URL, &reason));
         }
         let ssl = |key: &str| match key {
-            "ssl.ca.location" => properties.value(&["https.ca.location"]),
+            "ssl.ca.location" => properties.value(&[CA_KEY]),
             _ => option(key),
         };
         let tls = SslProperties(&ssl).connector_options();

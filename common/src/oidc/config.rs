@@ -14,7 +14,7 @@ const CLIENT_ID: &str = "oidc.client.id";
 const CLIENT_SECRET: &str = "oidc.client.secret";
 const SCOPE: &str = "oidc.scope";
 const TRUSTED_AUDIENCES: &str = "oidc.trusted.audiences";
-const CA_FILE: &str = "oidc.ca.location";
+pub(super) const CA_FILE: &str = "oidc.ca.location";
 
 pub const OIDC_KEYS: [&str; 7] =
     [ISSUER_KEY, CLIENT_ID, CLIENT_SECRET, SCOPE, TRUSTED_AUDIENCES, CA_FILE, TOKEN_FILE_KEY];

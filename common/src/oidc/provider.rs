@@ -8,9 +8,11 @@ use serde_json::Value;
 use tokio::sync::OnceCell;
 use tokio::time::timeout;
 
-use super::config::OidcConfig;
+use super::config::{CA_FILE, OidcConfig};
 use super::error::{OidcError, error_code};
-use crate::http_client::{self, FetchError, HttpClient, basic_authorization, encode_segment};
+use crate::http_client::{
+    self, FetchError, HttpClient, basic_authorization, encode_segment, with_ca_advice,
+};
 use crate::jwt::{KeySet, text};
 use crate::text::printable;
 
@@ -161,7 +163,8 @@ async fn in_time<T>(
     request: impl Future<Output = Result<T, FetchError>>,
 ) -> Result<T, OidcError> {
     match timeout(REQUEST_TIMEOUT, request).await {
-        Ok(answer) => answer.map_err(|error| unavailable(url, &error.to_string())),
+        Ok(Ok(answer)) => Ok(answer),
+        Ok(Err(error)) => Err(unavailable(url, &with_ca_advice(error, CA_FILE).to_string())),
         Err(_) => Err(unavailable(url, "no answer in time")),
     }
 }

@@ -9,6 +9,8 @@ use x509_parser::prelude::X509Certificate;
 use super::store_source::Store;
 use crate::text::printable;
 
+const UNKNOWN_AUTHORITY: &str = "no authority in the trust store has signed the peer's certificate";
+
 /// Why TLS cannot be set up. No message contains a password.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
@@ -50,6 +52,12 @@ pub enum HandshakeError {
     Io(io::Error),
 }
 
+impl HandshakeError {
+    pub(crate) fn is_unknown_authority(&self) -> bool {
+        matches!(self, Self::Refused(reason) if reason == UNKNOWN_AUTHORITY)
+    }
+}
+
 impl From<io::Error> for HandshakeError {
     fn from(error: io::Error) -> Self {
         match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
@@ -84,7 +92,7 @@ pub(super) fn explain(error: &rustls::Error) -> String {
     use AlertDescription::{BadCertificate, CertificateUnknown, UnknownCA};
     match error {
         rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer) => {
-            "no authority in the trust store has signed the peer's certificate".to_owned()
+            UNKNOWN_AUTHORITY.to_owned()
         }
         rustls::Error::InvalidCertificate(CertificateError::Expired) => {
             "a certificate in the chain has expired".to_owned()

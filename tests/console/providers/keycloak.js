@@ -2,9 +2,9 @@
 const { randomUUID } = require("node:crypto");
 const fs = require("node:fs");
 const path = require("node:path");
-const { assert, request, run, scratch, start } = require("../harness");
+const { assert, freePort, request, run, scratch, start } = require("../harness");
 
-const issuerAt = (port) => `http://127.0.0.1:${port}/realms/company`;
+const issuerAt = (port) => `https://127.0.0.1:${port}/realms/company`;
 
 function realm({ lifetime, secret, redirects, users }, ids) {
   const mapper = (protocolMapper, config) => ({
@@ -35,7 +35,10 @@ function realm({ lifetime, secret, redirects, users }, ids) {
 }
 
 async function startProvider(settings) {
-  const [home, base] = [path.join(scratch, "keycloak"), `http://127.0.0.1:${settings.port}`];
+  const home = path.join(scratch, "keycloak");
+  // Only the test's own requests use the port without TLS.
+  const plainPort = freePort();
+  const base = `http://127.0.0.1:${plainPort}`;
   const ids = Object.fromEntries(Object.keys(settings.users).map((name) => [name, randomUUID()]));
   fs.mkdirSync(`${home}/data/import`, { recursive: true });
   run("tar", ["-xzf", process.env.KEYCLOAK_ARCHIVE, "-C", home, "--strip-components=1"]);
@@ -43,12 +46,12 @@ async function startProvider(settings) {
   const admin = { username: "admin", password: randomUUID() };
   const child = start("env", [
     `KC_BOOTSTRAP_ADMIN_USERNAME=${admin.username}`, `KC_BOOTSTRAP_ADMIN_PASSWORD=${admin.password}`, "JAVA_OPTS_APPEND=-XX:TieredStopAtLevel=1",
-    `${home}/bin/kc.sh`, "start-dev", "--http-host", "127.0.0.1", "--http-port", String(settings.port), "--import-realm",
+    `${home}/bin/kc.sh`, "start-dev", "--http-host", "127.0.0.1", "--http-port", String(plainPort), "--import-realm",
+    "--https-port", String(settings.port), "--https-certificate-file", settings.certificate, "--https-certificate-key-file", settings.key,
   ]);
   child.stdout.on("data", (text) => (child.log += text));
   // Its start can take minutes, which is more than `until` waits.
-  const keysUrl = `${issuerAt(settings.port)}/protocol/openid-connect/certs`;
-  while ((await request(keysUrl).catch(() => ({}))).status !== 200) {
+  while ((await request(`${base}/realms/company`).catch(() => ({}))).status !== 200) {
     assert.ok(child.exitCode === null && child.signalCode === null, child.log);
     await new Promise((resume) => setTimeout(resume, 1000));
   }
@@ -65,7 +68,7 @@ async function startProvider(settings) {
   }
   return {
     child,
-    keysUrl,
+    keysUrl: `${issuerAt(settings.port)}/protocol/openid-connect/certs`,
     refreshes: async (name) => (await manage("GET", `events?type=REFRESH_TOKEN&user=${ids[name]}`)).length,
     disable: async (name) => manage("PUT", `users/${ids[name]}`, { ...(await manage("GET", `users/${ids[name]}`)), enabled: false }),
     removeGroups: async (name) => {

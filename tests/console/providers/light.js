@@ -1,9 +1,9 @@
 // npm's oidc-provider for sso.js. It has a process of its own, because the tests block theirs while a command runs.
 const fs = require("node:fs");
 const path = require("node:path");
-const { file, request, start, until } = require("../harness");
+const { file, start, until } = require("../harness");
 
-const issuerAt = (port) => `http://127.0.0.1:${port}`;
+const issuerAt = (port) => `https://127.0.0.1:${port}`;
 
 async function startProvider(settings) {
   const shared = file("provider.json", JSON.stringify(settings));
@@ -12,7 +12,7 @@ async function startProvider(settings) {
     fs.renameSync(file("provider.new", JSON.stringify(settings)), shared);
   };
   const child = start(process.execPath, [path.join(__dirname, "light_server.js"), shared]);
-  await until(async () => child.exitCode !== null || (await request(`${issuerAt(settings.port)}/jwks`)).status === 200);
+  await until(() => child.exitCode !== null || child.log.includes("listening\n"));
   if (child.exitCode !== null) throw new Error(child.log);
   return {
     child,

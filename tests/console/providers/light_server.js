@@ -2,19 +2,19 @@
 // All pages are ours, since the package's own load a font from the internet.
 const { generateKeyPairSync } = require("node:crypto");
 const fs = require("node:fs");
-const http = require("node:http");
+const https = require("node:https");
 const { text } = require("node:stream/consumers");
 const { Provider } = require("oidc-provider");
 
 const settings = () => JSON.parse(fs.readFileSync(process.argv[2]));
-const { port, lifetime, secret, redirects } = settings();
+const { port, lifetime, secret, redirects, certificate, key } = settings();
 const RESOURCE = "urn:example:kafka";
 
 const page = (body) => `<!DOCTYPE html><link rel="icon" href="data:,"><title>Provider</title>${body}`;
 const asking = (form, attributes) => page(`${form}<button id="yes" ${attributes}>Yes</button>`);
 const saying = (words) => (context) => void (context.body = page(words));
 
-const provider = new Provider(`http://127.0.0.1:${port}`, {
+const provider = new Provider(`https://127.0.0.1:${port}`, {
   clients: [
     { client_id: "ottla-console", client_secret: secret, redirect_uris: redirects, grant_types: ["authorization_code", "refresh_token"] },
     {
@@ -72,4 +72,6 @@ async function interact(request, response) {
 }
 
 const others = provider.callback();
-http.createServer((request, response) => (request.url.startsWith("/interaction/") ? interact : others)(request, response)).listen(port, "127.0.0.1");
+const serve = (request, response) => (request.url.startsWith("/interaction/") ? interact : others)(request, response);
+const identity = { cert: fs.readFileSync(certificate), key: fs.readFileSync(key) };
+https.createServer(identity, serve).listen(port, "127.0.0.1", () => console.error("listening"));

@@ -14,7 +14,7 @@ use crate::config::listeners::{ListenerKeys, protocol_of};
 use crate::config::typed_values::TypedValues as _;
 
 /// The keys that each SASL listener reads, with or without its prefix.
-pub(crate) const SASL_LISTENER_KEYS: [&str; 21] = [
+pub(crate) const SASL_LISTENER_KEYS: [&str; 22] = [
     "connection.failed.authentication.delay.ms",
     "connections.max.reauth.ms",
     "sasl.enabled.mechanisms",
@@ -28,6 +28,7 @@ pub(crate) const SASL_LISTENER_KEYS: [&str; 21] = [
     "sasl.oauthbearer.expected.audience",
     "sasl.oauthbearer.expected.issuer",
     GROUP_CLAIMS_KEY,
+    OauthConfig::CA_KEY,
     "sasl.oauthbearer.jwks.endpoint.refresh.ms",
     "sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms",
     "sasl.oauthbearer.jwks.endpoint.retry.backoff.ms",
@@ -116,7 +117,8 @@ impl MechanismKind {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct OauthConfig {
     pub jwks_url: String,
-    /// The options in `sasl.jaas.config`. Its `ssl.*` options set up TLS for an https `jwks_url`.
+    /// The options in `sasl.jaas.config`, and [`Self::CA_KEY`] as `ssl.ca.location`. Those of
+    /// `ssl.*` set up TLS for an https `jwks_url`.
     pub jwks_options: BTreeMap<String, Secret>,
     pub refresh_ms: u64,
     pub retry_backoff_ms: u64,
@@ -152,6 +154,10 @@ pub struct InitialUser {
 pub enum InitialCredential {
     Stored(ScramCredential),
     Password { password: Secret, iterations: u32 },
+}
+
+impl OauthConfig {
+    pub const CA_KEY: &str = "sasl.oauthbearer.jwks.endpoint.ca.location";
 }
 
 impl SaslListenerConfig {
@@ -325,9 +331,20 @@ impl<'a> Lookup<'a> {
             "sasl.oauthbearer.allow.unverified.issuer",
         )?;
         let module = self.login_module(jaas::OAUTHBEARER_MODULE)?;
+        let mut jwks_options = module.map(|module| module.options).unwrap_or_default();
+        if let Some(path) = self.text(OauthConfig::CA_KEY) {
+            if !jwks_url.to_ascii_lowercase().starts_with("https:") {
+                return Err(
+                    self.problem(OauthConfig::CA_KEY, format!("needs https:// in {url_key}"))
+                );
+            }
+            jwks_options
+                .entry("ssl.ca.location".into())
+                .or_insert_with(|| Secret::new(path.into()));
+        }
         Ok(OauthConfig {
             jwks_url: jwks_url.to_owned(),
-            jwks_options: module.map(|module| module.options).unwrap_or_default(),
+            jwks_options,
             refresh_ms: self.number("sasl.oauthbearer.jwks.endpoint.refresh.ms"),
             retry_backoff_ms: self.number("sasl.oauthbearer.jwks.endpoint.retry.backoff.ms"),
             retry_backoff_max_ms: self

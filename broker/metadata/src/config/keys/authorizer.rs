@@ -1,5 +1,5 @@
-//! The configs of the authorizer and of the audit log. In Kafka the former belong to the authorizer
-//! plug-in, not the broker, so DescribeConfigs includes them only if they are set.
+//! The configs of the authorizer and of the audit log, and our own for OAuth. Kafka's broker knows
+//! none of them (its authorizer is a plug-in), so DescribeConfigs includes them only if set.
 
 use super::Valid::*;
 use super::config_keys;
@@ -16,6 +16,8 @@ config_keys! {
         "File to which changes, denials and logins are appended as JSON lines. Off if not set.";
     List "sasl.oauthbearer.groups.claim.names" = "", Any, ReadOnly, Works:
         "Claims of an OAuth token that hold its groups, such as groups or realm_access.roles.";
+    String "sasl.oauthbearer.jwks.endpoint.ca.location" = null, Any, ReadOnly, Works:
+        "PEM file with the CA of the OAuth provider's certificate; by default the system's roots.";
     String "super.users" = "", Any, ReadOnly, Works:
         "Principals whom the authorizer allows everything, such as User:admin;User:CN=ops.";
 }
