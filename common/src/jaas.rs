@@ -118,7 +118,15 @@ pub fn tokens(text: &str) -> Result<Vec<Token>, String> {
             c => {
                 let mut word = c.to_string();
                 let ends = |c: &char| c.is_whitespace() || "{};=\"".contains(*c);
-                while let Some(c) = chars.next_if(|c| !ends(c)) {
+                // Unlike in Java, a word may be a path or a URL. A comment may still follow a flag.
+                let is_flag = |word: &str| ["true", "false"].contains(&word);
+                let begins_comment = |chars: &Peekable<Chars<'_>>| {
+                    let mut ahead = chars.clone();
+                    ahead.next() == Some('/') && matches!(ahead.next(), Some('/' | '*'))
+                };
+                while !(is_flag(&word) && begins_comment(&chars))
+                    && let Some(c) = chars.next_if(|c| !ends(c))
+                {
                     word.push(c);
                 }
                 tokens.push(Token::Text(word));
@@ -187,6 +195,10 @@ mod tests {
             let module = LoginModule::parse(&format!("a.B required p={text};")).unwrap();
             module.option("p").unwrap().expose().to_owned()
         };
+        assert_eq!(
+            [value("true// on\n"), value("true/* on */"), value("a//b")],
+            ["true", "true", "a//b"]
+        );
         assert_eq!(value(r#"'a "b" = c;'"#), r#"a "b" = c;"#);
         assert_eq!(value(r"'it\'s'"), "it's");
         assert_eq!(value(r#""it's""#), "it's");

@@ -31,6 +31,13 @@ fn translate(pattern: &str) -> String {
     let mut depth = 0_usize;
     while let Some(c) = next(&mut rest) {
         match c {
+            // Java has no POSIX classes of this form: `[[:a:]]` holds a colon and a letter.
+            '[' if depth > 0 && rest.starts_with(':') => {
+                depth += 1;
+                out.push_str(r"[\x3a");
+                next(&mut rest);
+                continue;
+            }
             '[' => depth += 1,
             ']' => depth = depth.saturating_sub(1),
             '\\' => {
@@ -55,12 +62,16 @@ fn next(rest: &mut &str) -> Option<char> {
     c
 }
 
+/// What is between braces at the start of `text`, and what follows them.
+fn braced(text: &str) -> Option<(&str, &str)> {
+    text.strip_prefix('{')?.split_once('}')
+}
+
 /// Translates what follows a backslash. Returns whether it stands for a set of characters.
 fn escape(rest: &mut &str, out: &mut String) -> bool {
     let letter = next(rest);
     let text = *rest;
-    let braced = text.strip_prefix('{').and_then(|text| text.split_once('}'));
-    match (letter, braced) {
+    match (letter, braced(text)) {
         (Some('Q'), _) => {
             let (quoted, after) = text.split_once(r"\E").unwrap_or((text, ""));
             out.push_str(&regex::escape(quoted));
@@ -76,6 +87,11 @@ fn escape(rest: &mut &str, out: &mut String) -> bool {
             *rest = after;
             true
         }
+        // In Java these are horizontal spaces, not hexadecimal digits.
+        (Some(letter @ ('h' | 'H')), _) => {
+            out.push_str(if letter == 'h' { r"[\t\p{Zs}]" } else { r"[^\t\p{Zs}]" });
+            true
+        }
         // In Java these are not the borders of words.
         (Some(letter @ ('<' | '>')), _) => {
             out.push(letter);
@@ -89,16 +105,21 @@ fn escape(rest: &mut &str, out: &mut String) -> bool {
     }
 }
 
-/// Fills in `$1` and `${name}` as Java does. A number without a group stays as it is. The second
-/// result is false then, since Java would fail.
-pub fn expand(replacement: &str, groups: &Captures<'_, str>) -> (String, bool) {
+/// Fills in `$1` and `${name}` as Java does. A number without a group stays as it is, and
+/// such a name gives nothing. The second result is false where Java would fail.
+pub fn expand(replacement: &str, pattern: &Regex, groups: &Captures<'_, str>) -> (String, bool) {
     let (mut name, mut is_valid) = (String::new(), true);
     let mut chars = replacement.chars();
     while let Some(c) = chars.next() {
         match c {
-            '\\' => name.extend(chars.next()),
+            '\\' => {
+                is_valid &= !chars.as_str().is_empty();
+                name.extend(chars.next());
+            }
             '$' => match group(chars.as_str(), groups) {
                 Some((value, rest)) => {
+                    is_valid &= braced(chars.as_str())
+                        .is_none_or(|(name, _)| pattern.capture_names().any(|it| it == Some(name)));
                     name.push_str(value);
                     chars = rest.chars();
                 }
@@ -116,7 +137,7 @@ pub fn expand(replacement: &str, groups: &Captures<'_, str>) -> (String, bool) {
 /// The value of the group that is named at the start of `text`, and the text after its name. A
 /// number takes the most digits that name a group: with one group, `$12` is `$1` followed by `2`.
 fn group<'a>(text: &'a str, groups: &Captures<'a, str>) -> Option<(&'a str, &'a str)> {
-    if let Some((name, rest)) = text.strip_prefix('{').and_then(|text| text.split_once('}')) {
+    if let Some((name, rest)) = braced(text) {
         return Some((groups.name(name).map_or("", |found| found.as_str()), rest));
     }
     let digits = text.bytes().take_while(u8::is_ascii_digit).count();

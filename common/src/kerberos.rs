@@ -16,6 +16,7 @@
 mod acceptor;
 mod calls;
 mod initiator;
+mod keytab_cache;
 mod login_module;
 mod replays;
 mod rules;

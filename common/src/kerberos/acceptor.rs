@@ -81,8 +81,11 @@ impl KerberosAcceptor {
         self: &Arc<Self>,
         token: &[u8],
     ) -> Result<(ServerHandshake, Vec<u8>), KerberosRefusal> {
-        let authenticator = authenticator_of(token).filter(|_| token.len() <= TOKEN_SIZE_MAX);
-        let Some(authenticator) = authenticator else {
+        if token.len() > TOKEN_SIZE_MAX {
+            let details = format!("{} bytes, of at most {TOKEN_SIZE_MAX}", token.len());
+            return Err(KerberosRefusal::new("the Kerberos ticket is too large", details));
+        }
+        let Some(authenticator) = authenticator_of(token) else {
             let details = format!("{} bytes; the client needs the mechanism GSSAPI", token.len());
             return Err(KerberosRefusal::new("the message is not a Kerberos ticket", details));
         };

@@ -1,25 +1,21 @@
 //! The client's side of a login. The library gets and renews the tickets; nothing runs `kinit`.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, LazyLock};
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use ottla_gssapi::{Context, Credential, ErrorKind, Initiation, Name, Settings};
-use parking_lot::Mutex;
+use tokio::sync::OwnedMutexGuard;
 use tokio::time::timeout;
 
 use super::NO_SECURITY_LAYER;
 use super::calls::Calls;
+use super::keytab_cache::{KeytabCache, REFUSAL_PAUSE};
 use super::login_module::{checked_keytab, is_on, keytab_of, keytab_path, option};
 use crate::jaas::LoginModule;
 use crate::text::printable;
 
 /// The calls of all clients in a process. Each may wait for a silent KDC for half a minute.
 static CALLS: LazyLock<Calls> = LazyLock::new(|| Calls::new(8));
-
-/// A lock for each cache in memory, by name. Connections that open together then get one ticket
-/// between them, and none reads a cache that another is refilling.
-static CACHES: Mutex<BTreeMap<String, Arc<Mutex<()>>>> = Mutex::new(BTreeMap::new());
 
 /// Shorter than the timeouts for connecting, so that the error names the KDC. A ticket that comes
 /// later is cached for the next attempt.
@@ -84,31 +80,42 @@ impl KerberosClient {
     /// Gets a ticket for the service on `host`. Returns the exchange, and its first message.
     pub async fn begin(&self, host: &str) -> Result<(ClientHandshake, Vec<u8>), TicketError> {
         let (own, host) = (self.clone(), host.to_owned());
-        let begun = timeout(TICKET_TIMEOUT, CALLS.run(move || own.get_ticket(&host))).await;
+        let getting = async {
+            // Before the turn among the calls, so that a silent KDC holds up only its own clients.
+            let cache = match &self.source {
+                TicketSource::Keytab(path) => {
+                    Some(KeytabCache::lock(path, self.principal.as_deref()).await)
+                }
+                TicketSource::Cache(_) => None,
+            };
+            CALLS.run(move || own.get_ticket(&host, cache)).await
+        };
+        let begun = timeout(TICKET_TIMEOUT, getting).await;
         let silence = "no Kerberos ticket came in time; check the KDCs in krb5.conf, and DNS";
         begun.unwrap_or_else(|_| Err(silence.to_owned())).map_err(TicketError::transient)?
     }
 
-    fn get_ticket(&self, host: &str) -> Result<(ClientHandshake, Vec<u8>), TicketError> {
+    fn get_ticket(
+        &self,
+        host: &str,
+        own_cache: Option<OwnedMutexGuard<KeytabCache>>,
+    ) -> Result<(ClientHandshake, Vec<u8>), TicketError> {
         // Other calls would report a missing library or a broken krb5.conf as a missing ticket.
         Settings::read().map_err(|error| TicketError::lasting(error.to_string()))?;
-        let (keytab, cache) = match &self.source {
-            TicketSource::Keytab(path) => {
-                let keytab = checked_keytab(path).map_err(TicketError::lasting)?;
-                let principal = self.principal.as_deref().unwrap_or_default();
-                (Some(keytab), Some(format!("MEMORY:ottla {path:?} {principal:?}")))
-            }
-            TicketSource::Cache(cache) => (None, cache.clone()),
-        };
-        let own_cache = cache.clone().filter(|_| keytab.is_some());
-        let lock = own_cache.map(|name| Arc::clone(CACHES.lock().entry(name).or_default()));
-        let _turn = lock.as_ref().map(|lock| lock.lock());
-        let begin = || {
+        let begin = |keytab: Option<&str>, cache: Option<&str>| {
             let name = self.principal.as_deref().map(Name::principal).transpose()?;
-            let own = Credential::of_client(name.as_ref(), keytab.as_deref(), cache.as_deref())?;
+            let own = Credential::of_client(name.as_ref(), keytab, cache)?;
             Initiation::begin(own, Name::service(&self.service, host)?)
         };
-        let (initiation, token) = begin().map_err(|error| self.explain(&error, host))?;
+        let begun = match (&self.source, own_cache) {
+            (TicketSource::Keytab(path), Some(mut cache)) => {
+                let keytab = checked_keytab(path).map_err(TicketError::lasting)?;
+                cache.attempt(path, |cache| begin(Some(&keytab), Some(cache)))
+            }
+            (TicketSource::Cache(cache), _) => begin(None, cache.as_deref()),
+            (TicketSource::Keytab(_), None) => unreachable!("a keytab has a cache"),
+        };
+        let (initiation, token) = begun.map_err(|error| self.explain(&error, host))?;
         Ok((ClientHandshake(State::Unproved(initiation)), token))
     }
 
@@ -120,6 +127,11 @@ impl KerberosClient {
             (ErrorKind::UnknownService, _) => {
                 "the service name and the host must be those in the server's principal".to_owned()
             }
+            (ErrorKind::WrongKey, TicketSource::Keytab(path)) => format!(
+                "the keytab {path} must have the principal's current key (\"klist -k\"); until it \
+                 changes, the KDC is asked once in {} minutes",
+                REFUSAL_PAUSE.as_secs() / 60
+            ),
             (_, TicketSource::Keytab(path)) => {
                 format!("the keytab {path} must have the principal's current key (\"klist -k\")")
             }

@@ -114,7 +114,7 @@ impl NameRules {
     pub fn ignore_realm(&self) -> bool {
         self.rules.iter().any(|rule| match rule {
             Rule::Default => false,
-            Rule::Rewrite(rewrite) => !rewrite.format.contains("$0"),
+            Rule::Rewrite(rewrite) => !rewrite.format.contains("$0") || rewrite.drops_any_realm(),
         })
     }
 
@@ -142,6 +142,14 @@ impl NameRules {
 }
 
 impl Rewrite {
+    /// Tries a principal in two realms that nobody has.
+    fn drops_any_realm(&self) -> bool {
+        let host = Some("host").filter(|_| self.parts > 1);
+        let [one, other] = ["ONE.INVALID", "OTHER.INVALID"]
+            .map(|realm| self.apply(KerberosName { first: "admin", host, realm }).ok().flatten());
+        one.is_some() && one == other
+    }
+
     fn apply(&self, name: KerberosName<'_>) -> Result<Option<String>, String> {
         let values: Vec<&str> = [name.realm, name.first].into_iter().chain(name.host).collect();
         if values.len() - 1 != self.parts {
@@ -166,9 +174,11 @@ impl Substitution {
         let (mut result, mut copied, mut position) = (String::new(), 0, 0);
         while let Some(groups) = self.from.captures_from_pos(text, position).map_err(failed)? {
             let Some(found) = groups.get(0) else { break };
-            let (replacement, is_valid) = java_pattern::expand(&self.to, &groups);
+            let (replacement, is_valid) = java_pattern::expand(&self.to, &self.from, &groups);
             if !is_valid {
-                return Err("names a group that does not exist".to_owned());
+                return Err(
+                    "has an invalid replacement, such as a group that does not exist".to_owned()
+                );
             }
             result.push_str(text.get(copied..found.start()).unwrap_or_default());
             result.push_str(&replacement);
@@ -265,6 +275,8 @@ mod tests {
 
     #[test]
     fn a_rule_without_the_realm_is_noticed() {
+        assert!(NameRules::of_kafka("RULE:[2:$1@$0](.*)s/@.*//").unwrap().ignore_realm());
+        assert!(!NameRules::of_kafka("RULE:[1:$1@$0]s/@/-/").unwrap().ignore_realm());
         assert!(NameRules::of_kafka("DEFAULT,RULE:[1:$1]").unwrap().ignore_realm());
         assert!(!NameRules::of_kafka("RULE:[1:$1@$0](.*@A)s/@.*//").unwrap().ignore_realm());
     }

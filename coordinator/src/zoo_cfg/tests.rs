@@ -308,7 +308,7 @@ fn javas_properties_are_taken_and_java_s_own_left_out() {
     let dir = ottla_testing::folder();
     let jaas = dir.path().join("jaas.conf");
     std::fs::write(&jaas, "Server { a.DigestLoginModule required user_bob=\"hush\"; };").unwrap();
-    let jaas = format!("-Djava.security.auth.login.config={}", jaas.display());
+    let jaas = format!("-Djava.security.auth.login.config=={}", jaas.display());
     let properties = [
         "-Dfile.encoding=UTF-8",
         "-Dreadonlymode.enabled=true",

@@ -17,12 +17,11 @@ use crate::config::mistakes::Mistakes;
 use crate::config::zookeeper::ZooKeeperOptions;
 
 /// Settings that correspond to one of our options, with the same values.
-const SAME: [(&str, &str); 8] = [
+const SAME: [(&str, &str); 7] = [
     ("4lw.commands.whitelist", "zookeeper.four.letter.words"),
     ("DigestAuthenticationProvider.superDigest", "super.digest"),
     ("X509AuthenticationProvider.superUser", "zookeeper.x509.super.user"),
     ("enforceQuota", "zookeeper.enforce.quota"),
-    ("java.security.auth.login.config", "zookeeper.jaas.file"),
     ("readonlymode.enabled", "zookeeper.read.only"),
     ("reconfigEnabled", "zookeeper.reconfig"),
     ("sslQuorum", "peer.tls"),
@@ -66,6 +65,9 @@ impl Translation {
         for (key, ours) in SAME {
             self.take(key, ours, str::to_owned);
         }
+        // With a second `=`, Java reads no other JAAS file.
+        let path = |text: &str| text.trim_start_matches('=').to_owned();
+        self.take("java.security.auth.login.config", "zookeeper.jaas.file", path);
         self.authentication();
         self.quorum_tls();
         self.monitoring();

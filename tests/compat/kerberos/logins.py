@@ -179,6 +179,46 @@ def check_console(site):
     console.kill()
 
 
+def check_outdated_keytab(site):
+    """A client that never gives up asks the KDC once, which might otherwise lock its account."""
+    keytab = site.realm.add("outdated")
+    site.realm.run("kadmin.local", "modprinc", "+requires_preauth", "outdated")
+    current = site.realm.rekey("outdated", "current")
+    site.run(site.program, "acls", "add", "outdated", "--operation", "describe", "--topic", "of-alice", "-b", site.open_address)
+    port, = free_ports(1)
+    flags = site.client(f"sasl.kerberos.keytab={keytab}")
+    console = site.servers.add("outdated", [site.program, "console", "--listen", f"127.0.0.1:{port}", "--shared-login", *flags])
+    console.start()
+    console.until_it_listens(port)
+
+    def page():
+        return site.run("curl", "-s", "--noproxy", "*", f"http://127.0.0.1:{port}/topics")
+
+    def failures():
+        with open(f"{site.realm.folder}/kdc.log") as log:
+            return log.read().count("PREAUTH_FAILED")
+
+    until(lambda: "the KDC is asked once" in page(), "the console names the keytab")
+    first = failures()
+    for _ in range(5):
+        page()
+    os.replace(current, keytab)
+    until(lambda: "of-alice" in page(), "the console uses the new key")
+    console.kill()
+    if not 0 < first == failures() <= 2:
+        raise Failed(f"the KDC has refused {first} logins, and then {failures()}")
+
+
+def check_no_handshake(site):
+    """Older releases of sarama begin with their ticket."""
+    site.realm.kinit("alice")
+    wire.log_in(wire.Broker(site.port, version=None))
+    for version in [None, 0]:
+        refusal(lambda version=version: wire.Broker(site.port, version).send(b"\x60" * (200_000 + (version is None))))
+    site.until_logged("broker", "ticket is too large", "200000 bytes")
+    site.until_logged("broker", "ticket is too large", "200001 bytes")
+
+
 def check_mirror_keytabs(site):
     site.realm.kinit("alice")
     create = [site.program, "mirror", "create", "m", "-b", site.open_address, "--from", site.address,

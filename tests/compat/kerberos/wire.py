@@ -30,16 +30,17 @@ def sized(data):
 
 
 class Broker(Peer):
-    """After version 0 of the handshake, tokens have no headers."""
+    """After version 0 of the handshake, tokens have no headers. Nor have they without a handshake: version None."""
     service = "kafka"
 
     def __init__(self, port, version=1):
         super().__init__(port)
         self.version = version
-        assert self.ask(struct.pack(">hhihh", 17, version, 1, -1, 6) + b"GSSAPI")[4:6] == b"\0\0"
+        if version is not None:
+            assert self.ask(struct.pack(">hhihh", 17, version, 1, -1, 6) + b"GSSAPI")[4:6] == b"\0\0"
 
     def send(self, token):
-        if self.version == 0:
+        if not self.version:
             return self.ask(token)
         reply = self.ask(struct.pack(">hhih", 36, 0, 2, -1) + sized(token))
         error, length = struct.unpack(">hh", reply[4:8])

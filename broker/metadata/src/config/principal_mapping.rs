@@ -61,7 +61,7 @@ impl PrincipalMapping {
                 return Some(subject.to_owned());
             };
             let Some(groups) = pattern.captures(subject).ok()? else { continue };
-            let (name, _) = java_pattern::expand(replacement, &groups);
+            let (name, _) = java_pattern::expand(replacement, pattern, &groups);
             return Some(match case {
                 Case::Kept => name,
                 Case::Lower => name.to_lowercase(),

@@ -41,7 +41,9 @@ impl LoginVariables {
         let file = |option: &str| {
             options.clone().rev().find_map(|word| Some(word.strip_prefix(option)?.to_owned()))
         };
-        let (jaas_file, krb5_file) = (file(JAAS_OPTION), file(KRB5_OPTION));
+        // With a second `=`, Java reads no other JAAS file.
+        let jaas_file = file(JAAS_OPTION).map(|path| path.trim_start_matches('=').to_owned());
+        let krb5_file = file(KRB5_OPTION);
         Self { jaas_file, krb5_file, names: list(USERS), passwords: list(PASSWORDS) }
     }
 
