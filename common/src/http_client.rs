@@ -20,6 +20,9 @@ use crate::tls::{Connector, ConnectorOptions, HandshakeError, Stream};
 /// The limit on the responses of OAuth providers.
 const BODY_SIZE_MAX: usize = 1 << 20;
 
+/// Web firewalls refuse requests without one.
+const USER_AGENT: &str = concat!("ottla/", env!("CARGO_PKG_VERSION"));
+
 /// As many as Java follows.
 const REDIRECTS_MAX: usize = 20;
 
@@ -82,8 +85,10 @@ impl HttpClient {
                 .method(method.clone())
                 .uri(url.path_and_query().map_or("/", |path| path.as_str()))
                 .header(header::HOST, authority.as_str().rsplit('@').next().unwrap_or_default());
-            if !headers.iter().any(|(name, _)| name.eq_ignore_ascii_case("accept")) {
-                request = request.header(header::ACCEPT, "application/json");
+            for (usual, value) in [("accept", "application/json"), ("user-agent", USER_AGENT)] {
+                if !headers.iter().any(|(name, _)| name.eq_ignore_ascii_case(usual)) {
+                    request = request.header(usual, value);
+                }
             }
             for (name, value) in headers {
                 request = request.header(*name, *value);

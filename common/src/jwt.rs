@@ -254,6 +254,13 @@ fn bytes(encoded: &str) -> Option<Vec<u8>> {
     URL_SAFE_NO_PAD.decode(encoded.trim_end_matches('=')).ok()
 }
 
+/// The time from `iat` to `exp`, without verifying the token.
+pub(crate) fn stated_lifetime_s(token: &str) -> Option<u32> {
+    let claims = json(token.split('.').nth(1)?)?;
+    let lifetime_s = claims.get("exp")?.as_u64()?.checked_sub(claims.get("iat")?.as_u64()?)?;
+    u32::try_from(lifetime_s).ok().filter(|seconds| *seconds > 0)
+}
+
 fn json(encoded: &str) -> Option<Value> {
     serde_json::from_slice(&bytes(encoded)?).ok()
 }

@@ -59,6 +59,8 @@ fn an_issuer_needs_tls_unless_it_is_on_this_machine() {
         assert!(error.contains("https://") && !error.contains("hush"), "{error}");
     }
     assert_says(config("oidc.issuer=https://a.invalid").unwrap_err(), "oidc.client.id");
+    let missing = "oidc.issuer=https://a.invalid\noidc.client.id=a\noidc.ca.location=/missing.pem";
+    assert_says(config(missing).unwrap_err(), "oidc.ca.location");
 }
 
 #[tokio::test]
@@ -75,6 +77,10 @@ async fn a_description_must_have_the_issuer_and_safe_endpoints() {
         provider.state.lock().discovery = change;
         assert_invalid(&provider, reason).await;
     }
+    let page = "https://a.invalid/#/logout";
+    provider.state.lock().discovery =
+        json!({"revocation_endpoint": "", "end_session_endpoint": page});
+    provider.log_in().await.unwrap();
 }
 
 #[tokio::test]

@@ -59,19 +59,38 @@ async fn a_consumer_outlives_its_tokens_and_an_outage_but_not_a_refusal() {
     site.provider.assert_no_secret_in(&consumer.output());
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_command_says_that_it_waits_for_a_slow_provider() {
+/// With a login whose token is past half of its life.
+async fn site_with_old_token() -> Site {
     let site = Site::start().await;
     let (usual, file) = (site.provider.properties(), site.folder.path().join("tokens.json"));
     site.set_profile(&format!("{usual}oidc.token.location={}", file.display()));
     outcome(&site, "login").unwrap();
-    // The token is now past half of its life.
     let mut tokens: Value = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
     tokens["issued_at_ms"] = json!(0);
     std::fs::write(&file, tokens.to_string()).unwrap();
+    site
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_completion_that_gives_up_does_not_lose_the_login() {
+    let site = site_with_old_token().await;
+    let gate = site.provider.gate.lock().await;
+    let asked = site.provider.state.lock().requests;
+    let mut completion = site.ottla("completions --names");
+    assert!(completion.arg("ottla topics describe ").output().unwrap().stdout.is_empty());
+    until("the provider rotates", async || site.provider.state.lock().requests > asked).await;
+    drop(gate);
+    assert_says(outcome(&site, "topics list").unwrap(), "orders");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_command_says_that_it_waits_for_a_slow_provider() {
+    let site = site_with_old_token().await;
     let gate = site.provider.gate.lock().await;
     let mut command = site.spawn("topics list");
     command.until_printed("Waiting for the identity provider").await;
+    // Another one uses the token that is still valid.
+    assert_says(outcome(&site, "topics list").unwrap(), "orders");
     drop(gate);
     command.until_printed("orders").await;
 }

@@ -140,6 +140,15 @@ async fn a_rotated_token_is_kept_although_the_keys_are_unavailable() {
 }
 
 #[tokio::test]
+async fn without_expires_in_the_token_states_its_own_lifetime() {
+    let provider = Provider::start().await;
+    provider.state.lock().lifetime_s = 2;
+    provider.state.lock().grant = json!({"expires_in": null});
+    let sign_on = SignOn::in_memory(provider.client(), provider.log_in().await.unwrap());
+    until("the token expires", async || sign_on.is_expired()).await;
+}
+
+#[tokio::test]
 async fn a_refresh_token_is_not_spent_while_its_successor_cannot_be_stored() {
     let stored = Stored::new().await;
     stored.age(61);

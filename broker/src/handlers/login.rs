@@ -5,7 +5,8 @@
 
 use std::time::Duration;
 
-use ottla_common::clock::monotonic_ms;
+use ottla_common::clock::{monotonic_ms, wall_time_ms};
+use ottla_common::kerberos;
 use ottla_metadata::image::MetadataImage;
 use ottla_protocol::frame::EncodedFrame;
 use ottla_protocol::messages::api_versions::ApiVersionsResponse;
@@ -25,6 +26,7 @@ use crate::security::authenticator::SaslListener;
 use crate::security::inter_broker;
 use crate::security::login::{Answered, HandshakeRefusal, LoginSession, Moment};
 use crate::security::mechanism::{LoginFailure, LoginSource, shown};
+use crate::security::oauthbearer::BearerMessage;
 use crate::security::sessions::{LoginAttempt, Logins, SharedSession};
 
 /// Whether a request on a SASL listener goes to its handler. If not, it goes to [`serve`].
@@ -70,7 +72,10 @@ pub(super) async fn serve(
     let (Some(listener), Some(session)) = (listener, session) else {
         return Err(Close::Refused("the listener has no SASL mechanisms".to_owned()));
     };
-    let body = verify_ticket(&context, listener, session, body).await?;
+    if let Framing::BareTokens { .. } = connection.login.framing() {
+        begin_without_handshake(&context, listener, &mut session.lock())?;
+    }
+    let body = prepare_first_message(&context, listener, session, body).await?;
     let outcome = {
         let mut session = session.lock();
         let outcome = Turn { context: &context, listener, session: &mut session }.take(body);
@@ -93,16 +98,37 @@ pub(super) async fn serve(
     }
 }
 
-/// If the request has a Kerberos ticket, leaves the verdict on it in the session. Returns the body.
-async fn verify_ticket(
+/// Kafka before 4.0 takes a Kerberos ticket without a SaslHandshake, and sarama has relied on that.
+fn begin_without_handshake(
+    context: &Context,
+    listener: &SaslListener,
+    session: &mut LoginSession,
+) -> Result<(), Close> {
+    if !session.is_greeting() {
+        return Ok(());
+    }
+    session.begin(listener, kerberos::MECHANISM, true, monotonic_ms()).map_err(|_| {
+        let reason =
+            "the client sends a Kerberos ticket, but GSSAPI is not in sasl.enabled.mechanisms";
+        report_failure(context, session, &LoginFailure::open(reason));
+        Close::Refused(reason.to_owned())
+    })
+}
+
+/// Does what takes time: verifies a Kerberos ticket, or looks for the key of an OAuth token. Returns
+/// the body.
+async fn prepare_first_message(
     context: &Context,
     listener: &SaslListener,
     session: &SharedSession,
     body: Reader,
 ) -> Result<Reader, Close> {
-    let Some(acceptor) = session.lock().ticket_acceptor(listener) else { return Ok(body) };
+    let mechanism = session.lock().opening_mechanism();
+    let Some(mechanism @ (kerberos::MECHANISM | "OAUTHBEARER")) = mechanism else {
+        return Ok(body);
+    };
     let (key, version, body) = (context.header.api_key, context.version(), body.into_rest());
-    let token = match context.connection.login.framing() {
+    let message = match context.connection.login.framing() {
         Framing::BareTokens { .. } => body.clone(),
         _ if key == ApiKey::SaslAuthenticate && find(key, version).is_some() => {
             SaslAuthenticateRequest::decode(&mut Reader::new(body.clone()), version)?.auth_bytes
@@ -110,8 +136,13 @@ async fn verify_ticket(
         _ => return Ok(Reader::new(body)),
     };
     // Boxed, so that the futures of all requests stay small.
-    let ticket = Box::pin(acceptor.accept(&token)).await;
-    session.lock().set_ticket(ticket);
+    if let Some(acceptor) = listener.kerberos.as_ref().filter(|_| mechanism == kerberos::MECHANISM)
+    {
+        let ticket = Box::pin(acceptor.accept(&message)).await;
+        session.lock().set_ticket(ticket);
+    } else if let Ok(BearerMessage { token, .. }) = BearerMessage::parse(&message) {
+        Box::pin(listener.await_signing_key(token, wall_time_ms())).await;
+    }
     Ok(Reader::new(body))
 }
 

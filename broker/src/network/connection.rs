@@ -298,7 +298,7 @@ impl Connection {
             }
             if self.info.protocol.has_sasl() {
                 self.framing = self.info.login.framing();
-                self.reader.set_sizes(self.framing.sizes(self.rules.frame_size_max));
+                self.reader.set_framing(self.framing, self.rules.frame_size_max);
             }
             if self.info.peer_broker.get().is_some() {
                 // Produce requests keep their memory until the followers have fetched.
@@ -315,7 +315,11 @@ impl Connection {
             };
             self.active_at = Instant::now();
             self.reservation = frame.reservation;
-            match self.framing.open(frame.bytes) {
+            let framing = self.framing.for_frame(&frame.bytes);
+            if framing != self.framing {
+                self.info.login.set_framing(framing);
+            }
+            match framing.open(frame.bytes) {
                 Ok((header, body)) => {
                     self.count_request(header.api_key);
                     dispatching.set(Some(start(detached(header), body)));

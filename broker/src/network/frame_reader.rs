@@ -22,6 +22,7 @@ use tokio::io::AsyncRead;
 use tokio::time::Instant;
 use tokio_util::io::poll_read_buf;
 
+use super::login_gate::Framing;
 use super::memory::{MemoryAccount, Reservation};
 use super::reply::Close;
 
@@ -48,6 +49,7 @@ pub(crate) struct FrameReader {
     reservation: Reservation,
     /// When an incomplete request got its memory or last advanced by a step, and its length then.
     step: Option<(Instant, usize)>,
+    framing: Framing,
     sizes: RangeInclusive<usize>,
     /// The size of the largest request completed so far; 0 if none.
     largest: usize,
@@ -66,6 +68,7 @@ impl FrameReader {
             account,
             reservation: Reservation::default(),
             step: None,
+            framing: Framing::Requests,
             sizes: limits::FRAME_SIZE_MIN..=frame_size_max,
             largest: 0,
             room: limits::READ_SIZE_MIN,
@@ -75,9 +78,9 @@ impl FrameReader {
         }
     }
 
-    /// Changes the allowed sizes, from the next frame on.
-    pub(crate) fn set_sizes(&mut self, sizes: RangeInclusive<usize>) {
-        self.sizes = sizes;
+    /// Holds from the next frame on.
+    pub(crate) fn set_framing(&mut self, framing: Framing, frame_size_max: usize) {
+        (self.framing, self.sizes) = (framing, framing.sizes(frame_size_max));
     }
 
     /// Whether there is data that has not been returned as a request.
@@ -234,7 +237,8 @@ impl FrameReader {
         let Some(size) = size else {
             return Err(Close::FrameSize { size: i64::from(announced), min, max });
         };
-        if size > limits::UNCHECKED_FRAME_SIZE_MAX {
+        let has_header = || !matches!(self.framing.for_frame(head), Framing::BareTokens { .. });
+        if size > limits::UNCHECKED_FRAME_SIZE_MAX && has_header() {
             let (Ok(key), Ok(version)) = (head.try_get_i16(), head.try_get_i16()) else {
                 return Ok(None);
             };

@@ -21,12 +21,23 @@ pub(crate) enum Framing {
     Requests,
     /// Small requests of a client that has not logged in.
     BeforeLogin { size_max: usize },
-    /// Messages of a mechanism without a request header, after SaslHandshake version 0. They are
-    /// dispatched as the body of a SaslAuthenticate.
+    /// Messages of a mechanism without a request header, after SaslHandshake version 0 or a
+    /// Kerberos ticket. They are dispatched as the body of a SaslAuthenticate.
     BareTokens { size_max: usize },
 }
 
+/// The first byte of a Kerberos ticket. No API key begins with it.
+const TICKET_TAG: u8 = 0x60;
+
 impl Framing {
+    /// The framing of a frame that begins with `head`: a ticket needs no SaslHandshake.
+    pub(crate) fn for_frame(self, head: &[u8]) -> Self {
+        match (self, head) {
+            (Self::BeforeLogin { size_max }, [TICKET_TAG, ..]) => Self::BareTokens { size_max },
+            _ => self,
+        }
+    }
+
     /// The smallest and the largest frame, given the limit for clients that have logged in.
     pub(crate) fn sizes(self, request_size_max: usize) -> std::ops::RangeInclusive<usize> {
         match self {

@@ -33,7 +33,7 @@ pub struct SaslListener {
     /// Set if OAUTHBEARER is among the mechanisms.
     provider: Option<Arc<ProviderKeys>>,
     /// Set if GSSAPI is.
-    pub(super) kerberos: Option<Arc<KerberosAcceptor>>,
+    pub(crate) kerberos: Option<Arc<KerberosAcceptor>>,
     /// Of all listeners.
     plain_users: Vec<String>,
 }
@@ -99,6 +99,13 @@ impl SaslListener {
     /// `connections.max.reauth.ms` of the mechanism with this index.
     pub(super) fn lifetime_max_ms(&self, mechanism: usize) -> Option<u64> {
         self.config.mechanisms.get(mechanism)?.lifetime_max_ms
+    }
+
+    /// Precedes the verification of an OAuth token, whose key may be new.
+    pub(crate) async fn await_signing_key(&self, token: &str, wall_ms: i64) {
+        if let Some(provider) = &self.provider {
+            provider.await_key(token, wall_ms).await;
+        }
     }
 
     /// Whether the OAuth provider still publishes the key with this fingerprint.

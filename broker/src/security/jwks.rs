@@ -15,7 +15,7 @@ use ottla_common::shutdown::Shutdown;
 use ottla_common::text;
 use ottla_common::tls::properties::SslProperties;
 use ottla_metadata::config::OauthConfig;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
@@ -25,7 +25,10 @@ use super::mechanism::Login;
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The shortest time between two refreshes. Anyone can present a token with an unknown key.
-const REFRESH_PAUSE: Duration = Duration::from_secs(10);
+const REFRESH_PAUSE: Duration = Duration::from_secs(2);
+
+/// How long a login with an unknown key waits for a refresh. Less than clients wait for a login.
+const REFRESH_WAIT: Duration = Duration::from_secs(6);
 
 #[derive(Debug)]
 pub struct ProviderKeys {
@@ -33,20 +36,36 @@ pub struct ProviderKeys {
     keys: ArcSwap<KeySet>,
     /// Asks for an early refresh.
     wanted: Notify,
+    /// Counts the starts and the ends of refreshes, so it is odd during one.
+    progress: watch::Sender<u64>,
 }
 
 impl ProviderKeys {
     pub fn new(config: OauthConfig) -> Self {
-        Self { config, keys: ArcSwap::default(), wanted: Notify::new() }
+        Self {
+            config,
+            keys: ArcSwap::default(),
+            wanted: Notify::new(),
+            progress: watch::Sender::new(0),
+        }
     }
 
-    /// A token with an unknown key fails, as in Kafka, but causes a refresh.
-    pub fn verify(&self, token: &str, wall_ms: i64) -> Result<Login, JwtError> {
-        let verified = self.keys.load().verify(token, &self.config, wall_ms);
-        if verified == Err(JwtError::UnknownKey) {
-            self.wanted.notify_one();
+    /// Looks for the key of a token at the provider, if it is unknown. Providers sign with a new
+    /// key at once, and clients take a refusal as final.
+    pub async fn await_key(&self, token: &str, wall_ms: i64) {
+        let is_known = || self.verify(token, wall_ms) != Err(JwtError::UnknownKey);
+        if is_known() {
+            return;
         }
-        verified
+        let mut progress = self.progress.subscribe();
+        // A refresh that is running may have read the set before the key was in it.
+        let goal = progress.borrow().next_multiple_of(2) + 2;
+        self.wanted.notify_one();
+        let _ = timeout(REFRESH_WAIT, progress.wait_for(|now| *now >= goal || is_known())).await;
+    }
+
+    pub fn verify(&self, token: &str, wall_ms: i64) -> Result<Login, JwtError> {
+        self.keys.load().verify(token, &self.config, wall_ms)
     }
 
     pub(super) fn has(&self, fingerprint: &[u8; 32]) -> bool {
@@ -102,13 +121,17 @@ impl ProviderKeys {
         let refreshing = async {
             loop {
                 let _ = timeout(period - pause, self.wanted.notified()).await;
-                let problem = match self.refresh().await {
+                self.progress.send_modify(|count| *count += 1);
+                let refreshed = self.refresh().await;
+                self.progress.send_modify(|count| *count += 1);
+                let problem = match refreshed {
                     Ok(()) => self.lack_of_keys(),
                     Err(error) => Some(format!("{error}; the keys loaded before stay in use")),
                 };
                 if let Some(problem) = problem {
-                    warn!("{problem}");
-                    problems.set(&key, problem);
+                    if problems.set(&key, problem.as_str()) {
+                        warn!("{problem}");
+                    }
                 } else {
                     problems.clear(&key);
                 }

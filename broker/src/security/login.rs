@@ -10,10 +10,7 @@
 //! principal (KIP-368). Every failure except `HandshakeRefusal::NotNow` is final: the state is then
 //! `Ended`. Another broker may reach `Ready` through `ProvingBroker` instead of `Exchanging`.
 
-use std::sync::Arc;
-
 use ottla_common::clock::{monotonic_ms, wall_time_ms};
-use ottla_common::kerberos::{self, KerberosAcceptor};
 use ottla_common::types::Zxid;
 use ottla_metadata::image::MetadataImage;
 use ottla_metadata::limits;
@@ -138,6 +135,10 @@ impl LoginSession {
         matches!(self.state, State::Ready)
     }
 
+    pub(crate) fn is_greeting(&self) -> bool {
+        matches!(self.state, State::Greeting { .. })
+    }
+
     pub(crate) fn is_exchanging(&self) -> bool {
         matches!(self.state, State::Exchanging { .. })
     }
@@ -162,7 +163,7 @@ impl LoginSession {
 
     /// Starts the inter-broker handshake, which is possible only instead of a first login.
     pub(crate) fn begin_broker(&mut self) -> bool {
-        let is_first = matches!(self.state, State::Greeting { .. });
+        let is_first = self.is_greeting();
         if is_first {
             self.state = State::ProvingBroker;
         }
@@ -214,16 +215,14 @@ impl LoginSession {
         Ok(())
     }
 
-    /// Who verifies the client's next message, if that is a Kerberos ticket. It takes another
-    /// thread, so the caller awaits it without the session's lock, and calls `set_ticket` before
-    /// `step`.
-    pub(crate) fn ticket_acceptor(&self, listener: &SaslListener) -> Option<Arc<KerberosAcceptor>> {
+    /// The mechanism, if the client's next message is its first. What that message needs from
+    /// elsewhere, the caller awaits without the session's lock, before `step`.
+    pub(crate) fn opening_mechanism(&self) -> Option<&'static str> {
         let State::Exchanging { exchange, .. } = &self.state else { return None };
-        let is_next = matches!(**exchange, Exchange::Opening)
-            && self.mechanism_name == Some(kerberos::MECHANISM);
-        listener.kerberos.clone().filter(|_| is_next)
+        self.mechanism_name.filter(|_| matches!(**exchange, Exchange::Opening))
     }
 
+    /// The verdict on a first message that is a Kerberos ticket.
     pub(crate) fn set_ticket(&mut self, ticket: Ticket) {
         if let State::Exchanging { exchange, .. } = &mut self.state {
             **exchange = Exchange::Verified(ticket);

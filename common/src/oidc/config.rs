@@ -4,8 +4,8 @@ use hyper::Uri;
 
 use crate::config::{ConfigError, Secret, Settings};
 use crate::net::is_loopback_host;
-use crate::tls::ConnectorOptions;
 use crate::tls::properties::SslProperties;
+use crate::tls::{Connector, ConnectorOptions};
 
 pub const ISSUER_KEY: &str = "oidc.issuer";
 /// Where `ottla login` keeps its tokens.
@@ -58,13 +58,17 @@ impl OidcConfig {
         let others = scope.split([' ', ',']).filter(|word| !matches!(*word, "" | "openid"));
         let ssl = |key: &str| value(CA_FILE).filter(|_| key == "ssl.ca.location");
         let tls = SslProperties(&ssl).connector_options();
+        let tls = tls.map_err(|error| invalid(CA_FILE, &error.to_string()))?;
+        if tls.trust_store.is_some() {
+            Connector::new(&tls).map_err(|error| invalid(CA_FILE, &error.to_string()))?;
+        }
         Ok(Some(Self {
             issuer,
             client_id,
             client_secret: value(CLIENT_SECRET).map(Secret::new),
             scope: std::iter::once("openid").chain(others).collect::<Vec<_>>().join(" "),
             trusted_audiences: properties.list(TRUSTED_AUDIENCES, ""),
-            tls: tls.map_err(|error| invalid(CA_FILE, &error.to_string()))?,
+            tls,
         }))
     }
 
@@ -72,6 +76,12 @@ impl OidcConfig {
     /// elsewhere cannot direct them to a plain port of this machine.
     pub(super) fn allows_url(&self, url: &str) -> bool {
         is_safe_url(url, self.issuer.starts_with("http:"))
+    }
+
+    /// The same for a page that a person opens, which may have a fragment.
+    pub(super) fn allows_link(&self, url: &str) -> bool {
+        let (page, fragment) = url.split_once('#').unwrap_or((url, ""));
+        self.allows_url(page) && fragment.bytes().all(|byte| byte.is_ascii_graphic())
     }
 }
 

@@ -49,7 +49,7 @@ impl IdentityProvider {
         ];
         let answer = self.post(url, &form).await?;
         let missing = |name: &str| invalid(&format!("sent no usable {name}"));
-        let link = |name| text(&answer, name).filter(|url| self.config.allows_url(url));
+        let link = |name| text(&answer, name).filter(|url| self.config.allows_link(url));
         let is_plain = |code: &&str| {
             (1..=USER_CODE_SIZE_MAX).contains(&code.len())
                 && code.bytes().all(|byte| byte.is_ascii_graphic() || byte == b' ')

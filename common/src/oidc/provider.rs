@@ -130,8 +130,12 @@ impl Discovered {
                 config.issuer
             ));
         }
-        let optional = |name: &str| match text(document, name) {
-            Some(url) if !config.allows_url(url) => {
+        let allows = |name: &str, url| match name {
+            "end_session_endpoint" => config.allows_link(url),
+            _ => config.allows_url(url),
+        };
+        let optional = |name: &str| match text(document, name).filter(|url| !url.is_empty()) {
+            Some(url) if !allows(name, url) => {
                 Err(format!("the identity provider's {name} is not an https:// URL"))
             }
             url => Ok(url.map(str::to_owned)),

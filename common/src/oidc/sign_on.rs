@@ -23,6 +23,9 @@ use crate::tasks;
 /// a broker, so that the error names the provider.
 const REFRESH_WAIT: Duration = Duration::from_secs(7);
 
+/// How long a process whose token still serves waits for the refresh of another.
+const TURN_WAIT: Duration = Duration::from_secs(2);
+
 /// The pause after a refresh that has met an outage.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
@@ -86,6 +89,11 @@ impl SignOn {
     /// Whether the last access token can no longer be used.
     pub fn is_expired(&self) -> bool {
         !self.state.lock().tokens.as_ref().is_some_and(|tokens| tokens.is_valid(wall_time_ms()))
+    }
+
+    /// Whether the next use of the login would ask the provider.
+    pub fn needs_refresh(&self) -> bool {
+        self.load(&mut self.state.lock()).is_ok_and(|tokens| is_due(&tokens))
     }
 
     /// A valid token, which is refreshed first if that is due.
@@ -206,7 +214,11 @@ impl SignOn {
 
     async fn refresh(&self) -> Result<(), OidcError> {
         let _lock = match &self.file {
-            Some(file) => Some(file.lock().await?),
+            Some(file) if self.is_expired() => Some(file.lock().await?),
+            Some(file) => match file.lock_within(TURN_WAIT).await {
+                Err(_) if self.is_expired() => Some(file.lock().await?),
+                locked => Some(locked?),
+            },
             None => None,
         };
         let mut tokens = self.load(&mut self.state.lock())?;
@@ -215,16 +227,13 @@ impl SignOn {
             return Ok(());
         }
         // A full disk must show before the refresh token is spent, or its successor is lost.
-        if let Some(file) = self.file.as_ref().filter(|_| tokens.can_refresh()) {
-            file.write(&self.provider.config, &tokens)?;
+        let store = |tokens: &PersonTokens| {
+            self.file.as_ref().map_or(Ok(()), |file| file.write(&self.provider.config, tokens))
+        };
+        if tokens.can_refresh() {
+            store(&tokens)?;
         }
-        let before = tokens.refresh.clone();
-        let refreshed = self.provider.refresh(&mut tokens).await;
-        if let Some(file) = &self.file
-            && (refreshed.is_ok() || tokens.refresh != before)
-        {
-            file.write(&self.provider.config, &tokens)?;
-        }
+        let refreshed = self.provider.refresh(&mut tokens, store).await;
         self.state.lock().tokens = Some(tokens);
         refreshed
     }

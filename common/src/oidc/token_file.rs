@@ -46,13 +46,17 @@ impl TokenFile {
 
     /// Held until the result is dropped. It is on a file of its own, which is never replaced.
     pub(super) async fn lock(&self) -> Result<File, OidcError> {
+        self.lock_within(LOCK_WAIT).await
+    }
+
+    pub(super) async fn lock_within(&self, wait: Duration) -> Result<File, OidcError> {
         let opened = || {
             let folder = self.0.parent().unwrap_or(Path::new(""));
             DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
             OpenOptions::new().append(true).create(true).mode(0o600).open(self.beside(".lock"))
         };
         let file = opened().map_err(|error| self.failure("lock", &error))?;
-        let deadline = Instant::now() + LOCK_WAIT;
+        let deadline = Instant::now() + wait;
         loop {
             match file.try_lock() {
                 Ok(()) => return Ok(file),

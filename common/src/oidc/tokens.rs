@@ -7,9 +7,9 @@ use super::id_token::IdToken;
 use super::provider::{IdentityProvider, unavailable};
 use crate::clock::wall_time_ms;
 use crate::config::Secret;
-use crate::jwt::{JwtError, text};
+use crate::jwt::{JwtError, stated_lifetime_s, text};
 
-/// For an answer without `expires_in`.
+/// For an answer without `expires_in`, whose token does not state its lifetime either.
 const LIFETIME_DEFAULT_S: u32 = 300;
 
 /// A token counts as expired this much early: `exp` is in whole seconds, and a login takes time.
@@ -69,7 +69,9 @@ impl Grant {
         // It goes into a SASL message and into an HTTP header.
         let is_plain = |token: &Secret| token.expose().bytes().all(|byte| byte.is_ascii_graphic());
         let access = self.token("access_token").filter(is_plain);
-        let lifetime_s = seconds(&self.answer, "expires_in").unwrap_or(LIFETIME_DEFAULT_S);
+        let of_claims = || stated_lifetime_s(access.as_ref()?.expose());
+        let lifetime_s = seconds(&self.answer, "expires_in").or_else(of_claims);
+        let lifetime_s = lifetime_s.unwrap_or(LIFETIME_DEFAULT_S);
         Ok(PersonTokens {
             subject: id.subject,
             name: id.name,
@@ -99,7 +101,12 @@ impl IdentityProvider {
 
     /// Replaces the tokens (OpenID Connect Core, section 12). The refresh token may have changed
     /// even after an error: a provider that rotates it has spent the old one once it has answered.
-    pub(super) async fn refresh(&self, tokens: &mut PersonTokens) -> Result<(), OidcError> {
+    /// So `store` gets the new one before anything else can fail or be interrupted, and at last all.
+    pub(super) async fn refresh(
+        &self,
+        tokens: &mut PersonTokens,
+        store: impl Fn(&PersonTokens) -> Result<(), OidcError>,
+    ) -> Result<(), OidcError> {
         let Some(refresh) = tokens.refresh.clone() else {
             let reason = "the token has expired, and the identity provider gave no refresh token";
             return Err(OidcError::LoggedOut(reason.to_owned()));
@@ -107,6 +114,7 @@ impl IdentityProvider {
         let form = [("grant_type", "refresh_token"), ("refresh_token", refresh.expose())];
         let grant = self.grant(&form).await?;
         tokens.refresh = grant.token("refresh_token").or(Some(refresh));
+        store(tokens)?;
         let PersonTokens { subject, name, nonce, refresh, .. } = tokens.clone();
         if let Some(id) = self.id_token(&grant).await? {
             if id.subject != subject {
@@ -117,7 +125,7 @@ impl IdentityProvider {
             }
         }
         *tokens = PersonTokens { refresh, ..grant.into_tokens(IdToken { subject, name, nonce })? };
-        Ok(())
+        store(tokens)
     }
 
     /// Withdraws the refresh token (RFC 7009). False if the provider offers no way to.

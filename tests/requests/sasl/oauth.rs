@@ -93,8 +93,7 @@ async fn cve_2026_33557_no_keys_no_start_and_only_current_keys_count() {
     let brokers = start_with_keys(&url).await.unwrap();
     assert!(!logs_in(&brokers).await);
     std::fs::write(&path, KEYS).unwrap();
-    let refreshed = async { while !logs_in(&brokers).await {} };
-    tokio::time::timeout(Duration::from_secs(20), refreshed).await.unwrap();
+    assert!(logs_in(&brokers).await, "the first login with a new key");
     brokers.stop().await;
 }
 

@@ -35,7 +35,8 @@ impl RegistryError {
 fn advice(status: u16) -> &'static str {
     match status {
         401 => {
-            " (log in to the registry with basic.auth.user.info=USER:PASSWORD in the properties)"
+            " (log in to the registry with basic.auth.user.info=USER:PASSWORD in the properties, \
+             or with your login for the brokers by basic.auth.credentials.source=SASL_INHERIT)"
         }
         _ => "",
     }

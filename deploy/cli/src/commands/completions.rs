@@ -1,11 +1,14 @@
 //! `ottla completions`: prints a shell's tab completion script. The scripts of bash, zsh and fish
 //! call `ottla completions --names LINE` for the names of topics, groups and profiles.
 
+use std::os::unix::process::CommandExt as _;
+use std::process::Stdio;
 use std::time::Duration;
 
 use clap::{Arg, Args, Command, FromArgMatches};
 use clap_complete::Shell;
 use ottla_cli_records::profiles::Profiles;
+use ottla_common::oidc::SignOn;
 
 use super::definition;
 use crate::context::{Context, GlobalArguments, block_on};
@@ -13,6 +16,8 @@ use crate::output::{Output, printable, refuse};
 
 /// A shell must not hang on a cluster that is away.
 const NAMES_TIMEOUT: Duration = Duration::from_secs(2);
+
+const REFRESH_POLL: Duration = Duration::from_millis(20);
 
 /// The start of the generated function in bash and in zsh.
 const FUNCTION: &str = "_ottla() {\n";
@@ -97,9 +102,12 @@ fn print_names(output: Output, line: &str) -> anyhow::Result<()> {
         return print(Profiles::of_user()?.names());
     }
     let command = GlobalArguments::augment_args(Command::new("ottla").no_binary_name(true));
-    let global = GlobalArguments::from_arg_matches(&command.try_get_matches_from(flags)?)?;
+    let global = GlobalArguments::from_arg_matches(&command.try_get_matches_from(&flags)?)?;
     let context = Context::new(&global)?;
     let names = async {
+        if let Some(sign_on) = context.properties.sign_on()? {
+            refresh_elsewhere(&sign_on, &flags).await?;
+        }
         let admin = context.admin().await?;
         if kind == Kind::Group {
             return print(admin.list_groups().await?.into_iter().map(|group| group.id).collect());
@@ -109,6 +117,20 @@ fn print_names(output: Output, line: &str) -> anyhow::Result<()> {
         print(topics.map(|topic| topic.name.to_string()).collect())
     };
     block_on(async { tokio::time::timeout(NAMES_TIMEOUT, names).await? })
+}
+
+/// Leaves a refresh that is due to another process, which outlives our timeout. If we ended in the
+/// middle of it, the next refresh token would be lost, and with it the login.
+async fn refresh_elsewhere(sign_on: &SignOn, flags: &[String]) -> anyhow::Result<()> {
+    if sign_on.needs_refresh() {
+        let mut helper = std::process::Command::new(std::env::current_exe()?);
+        helper.args(["topics", "list"]).args(flags).process_group(0);
+        helper.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
+    }
+    while sign_on.needs_refresh() {
+        tokio::time::sleep(REFRESH_POLL).await;
+    }
+    Ok(())
 }
 
 fn gap(line: &str) -> Option<Gap> {
