@@ -129,7 +129,16 @@ impl Principal {
         }
         let has_star = self.name.ends_with('*');
         let star = has_star.then(|| format!("{text:?}: in a role, a star is no wildcard"));
-        star.or_else(|| self.acl_flaw())
+        star.or_else(|| self.acl_flaw()).or_else(|| self.invisible_flaw())
+    }
+
+    /// Finds what a list of names in a file leaves in them: line ends, a byte order mark, blanks.
+    pub fn invisible_flaw(&self) -> Option<String> {
+        let name = self.name.as_str();
+        let is_invisible = |c: char| c.is_control() || c == '\u{feff}';
+        (name.trim() != name || name.contains(is_invisible)).then(|| {
+            format!("the name {name:?} has an invisible character, or a blank at one of its ends")
+        })
     }
 
     /// A client that has not logged in.
@@ -192,6 +201,10 @@ mod tests {
         for member in [Principal::role("x"), Principal::user("*"), Principal::user("")] {
             assert!(member.member_flaw().is_some(), "{member}");
         }
+        for name in ["bob\r", "\u{feff}alice", " Group:temps", "carol "] {
+            assert!(Principal::user(name).member_flaw().unwrap().contains("invisible"), "{name}");
+        }
+        assert_eq!(Principal::group("Domain Users").member_flaw(), None);
     }
 
     #[test]

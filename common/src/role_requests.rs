@@ -36,6 +36,16 @@ pub enum RoleChange {
     Delete,
 }
 
+impl RoleChange {
+    /// Those who are members afterwards because of it.
+    pub fn new_members(&self) -> &[String] {
+        match self {
+            Self::Create { members, .. } | Self::Add(members) | Self::Replace(members) => members,
+            Self::Remove(_) | Self::Delete => &[],
+        }
+    }
+}
+
 /// The reply. The default describes a cluster that knows neither groups nor roles.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RoleListing {
@@ -52,5 +62,11 @@ impl RoleListing {
         self.support.obstacle(principal, &|name| self.roles.contains_key(name)).or_else(|| {
             lacks_groups.then(|| format!("no broker reads groups from tokens ({GROUP_CLAIMS_KEY})"))
         })
+    }
+
+    /// A warning if a role holds groups, and not every broker reads groups.
+    pub fn uncounted_groups(&self, name: &str, role: &Role) -> Option<String> {
+        let cause = self.obstacle(&format!("Group:{}", role.groups.first()?))?;
+        Some(format!("the groups in the role {name} do not count as members everywhere: {cause}"))
     }
 }

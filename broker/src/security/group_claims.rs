@@ -32,7 +32,13 @@ fn of_claims(claims: &Value, paths: &[String]) -> Result<BTreeSet<String>, Strin
                  with many groups; let it send only the groups assigned to this application"
             ));
         }
-        for claim in values_at(claims, path) {
+        let found = values_at(claims, path);
+        if found.is_empty() && is_blocked(claims, path) {
+            return Err(format!(
+                "the path {path} leads into a value of the token that has no parts"
+            ));
+        }
+        for claim in found {
             for item in claim.as_array().map_or(std::slice::from_ref(claim), Vec::as_slice) {
                 groups.insert(match item {
                     Value::Null => continue,
@@ -57,13 +63,27 @@ fn of_claims(claims: &Value, paths: &[String]) -> Result<BTreeSet<String>, Strin
 }
 
 /// A dot in a path leads into an object, or is part of a name such as `https://example.com/groups`.
-/// All readings count.
+/// All readings count, and so does each object of a list.
 fn values_at<'a>(object: &'a Value, path: &str) -> Vec<&'a Value> {
+    if let Value::Array(items) = object {
+        return items.iter().flat_map(|item| values_at(item, path)).collect();
+    }
     let mut found = Vec::from_iter(object.get(path));
     for (name, rest) in splits(path) {
         found.extend(object.get(name).into_iter().flat_map(|inner| values_at(inner, rest)));
     }
     found
+}
+
+/// Whether a path meets a text or a number before its end. The groups may be encoded in there.
+fn is_blocked(value: &Value, path: &str) -> bool {
+    match value {
+        Value::Null => false,
+        Value::Array(items) => items.iter().any(|item| is_blocked(item, path)),
+        Value::Object(object) => splits(path)
+            .any(|(name, rest)| object.get(name).is_some_and(|inner| is_blocked(inner, rest))),
+        _ => true,
+    }
 }
 
 /// The text before and after each dot.
@@ -100,6 +120,7 @@ mod tests {
             "groups": ["/eng/ops", "Ops", "", "*", 17],
             "team": "CN=a,OU=b c",
             "nothing": null,
+            "teams": [{"name": "red"}, {"name": ["blue"]}, {}],
             "realm_access": {"roles": ["reader"]},
             "resource_access": {"kafka.prod": {"roles": ["writer"]}},
             "https://example.com/groups": ["sales"],
@@ -108,13 +129,17 @@ mod tests {
             ("", ""),
             ("groups", "/eng/ops|17|Ops"),
             ("team", "CN=a,OU=b c"),
-            ("nothing missing team.missing", ""),
+            ("nothing missing nothing.missing realm_access.missing", ""),
+            ("teams.name", "blue|red"),
             ("realm_access.roles resource_access.kafka.prod.roles", "reader|writer"),
             ("https://example.com/groups", "sales"),
         ] {
             assert_eq!(groups(&claims, paths).unwrap(), expected, "{paths}");
         }
         assert!(groups(&claims, "realm_access").unwrap_err().contains("not a list of names"));
+        for path in ["team.name", "groups.name"] {
+            assert!(groups(&claims, path).unwrap_err().contains("has no parts"), "{path}");
+        }
     }
 
     #[test]

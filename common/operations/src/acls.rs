@@ -58,9 +58,17 @@ pub fn without_roles(mut acl: AclBinding) -> AclBinding {
     acl
 }
 
-/// A warning if the principal is a user that may have been meant as a group or a role.
+/// A warning if the principal is a user that was probably meant otherwise: as a group or a role,
+/// as several users, or without its invisible characters.
 pub fn lookalike(principal: &str) -> Option<String> {
     let name = principal.strip_prefix("User:")?;
+    if let Some(flaw) = Principal::user(name).invisible_flaw() {
+        return Some(flaw);
+    }
+    // The names of certificates have commas too.
+    if name.contains(',') && !name.contains('=') {
+        return Some(format!("{name:?} is taken as the name of one user; name several one by one"));
+    }
     let (kind, _) = name.split_once(':')?;
     [GROUP, ROLE].iter().any(|known| known.eq_ignore_ascii_case(kind)).then(|| {
         format!(

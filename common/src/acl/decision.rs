@@ -13,9 +13,10 @@ use super::membership::Membership;
 use super::set::PatternAcls;
 use super::{
     AclBinding, AclEntry, AclOperation, AclSet, LoginGroups, PatternType, Permission,
-    ResourcePattern, ResourceType, WILDCARD,
+    ResourcePattern, ResourceType, SUBJECT_PREFIX, WILDCARD,
 };
 use crate::principal::Principal;
+use crate::topic_name::is_valid_name;
 
 /// The settings that take part in a decision.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -38,6 +39,16 @@ pub struct Access<'a> {
     pub operation: AclOperation,
     pub resource_type: ResourceType,
     pub name: &'a str,
+}
+
+impl Access<'_> {
+    /// For the subjects `T-key` and `T-value`, the same operation on the topic `T`.
+    pub fn on_topic_of_subject(self) -> Option<Self> {
+        let subject = self.name.strip_prefix(SUBJECT_PREFIX)?;
+        let name = subject.strip_suffix("-value").or_else(|| subject.strip_suffix("-key"))?;
+        let is_topic = self.resource_type == ResourceType::Topic && is_valid_name(name);
+        is_topic.then_some(Self { name, ..self })
+    }
 }
 
 /// A decision, as the rule that made it.
@@ -122,6 +133,25 @@ impl AclPolicy {
             }
         }
         verdict.unwrap_or(Verdict::NoAcl { is_allowed: self.allow_if_no_acl })
+    }
+
+    /// Decides as the schema registry does: for the subjects `T-key` and `T-value` the ACLs of the
+    /// topic `T` count too, and a Deny on either wins. Other resources are decided as usual.
+    pub fn decide_with_topic<'a>(
+        &self,
+        acls: &'a AclSet,
+        requester: Requester<'_>,
+        access: Access<'_>,
+    ) -> Verdict<'a> {
+        let own = self.decide(acls, requester, access);
+        let Some(on_topic) = access.on_topic_of_subject() else { return own };
+        let weight = |verdict: &Verdict<'_>| match verdict {
+            Verdict::NoAcl { .. } => 0,
+            Verdict::NoMatchingAcl => 1,
+            _ if verdict.is_allowed() => 2,
+            _ => 3,
+        };
+        std::cmp::max_by_key(self.decide(acls, requester, on_topic), own, weight)
     }
 
     /// Decides whether there can be any resource of a type on which the operation is allowed, such

@@ -43,7 +43,7 @@ impl Spec {
         self
     }
 
-    fn role(&self, name: &str) -> Option<&Role> {
+    pub(crate) fn role(&self, name: &str) -> Option<&Role> {
         Some(&self.roles.as_ref()?.get(name)?.value)
     }
 

@@ -197,22 +197,36 @@ fn roles_give_rights_and_travel_in_the_file_of_apply() {
     let added = run(&mut admin.ottla(grant), "");
     let warning = String::from_utf8_lossy(&added.stderr);
     assert!(added.status.success() && warning.contains("the name of a user"), "{warning}");
-    assert!(admin.does("acls remove Role:shop --yes").contains("User:Role:shop"));
     assert_refused(&mut admin.ottla(&grant.replace("Role", "Group")), "groups.claim.names");
-    assert_eq!(admin.does("roles create shop bob"), "Created role shop (1 member)\n");
+    let warning = |line: &str| String::from_utf8(run(&mut admin.ottla(line), "").stderr).unwrap();
+    for line in ["roles create shop bob", "acls list Role:shop"] {
+        assert!(warning(line).contains("not for the role"), "{line}");
+    }
+    assert!(admin.does("acls remove Role:shop --yes").contains("User:Role:shop"));
+    assert_eq!(admin.does("roles create temps Group:t"), "Created role temps (1 member)\n");
+    let denial = "acls add Role:temps --deny --operation read --topic orders";
+    assert!(warning(denial).contains("do not count as members"));
+    assert!(warning("roles add temps carol,dave").contains("the name of one user"));
     assert_refused(&mut admin.ottla(&grant.replace("shop", "shoq")), "ottla roles create");
     admin.does(grant);
     done(&mut admin.of("bob", "secret").ottla("produce orders"), "one\n");
     let explain = || admin.does("acls explain bob write topic:orders");
     assert!(explain().starts_with("Allowed: Allow Role:shop to Write"), "{}", explain());
 
+    let of_subject = admin.does("acls explain bob write topic:/subjects/orders-value");
+    assert_eq!(of_subject, explain());
+
     let file = admin.does("export");
     assert!(file.contains("roles:\n  shop: [bob]\n"), "{file}");
     let apply = |file: &str| done(&mut admin.ottla("apply - --prune"), file);
     assert!(apply(&file).starts_with("No changes"));
     admin.does("users delete bob");
-    let listed: Value = serde_json::from_str(&admin.does("roles list --json")).unwrap();
+    let listed = admin.does("roles list --json");
+    let listed: Value = serde_json::from_str(listed.lines().next().unwrap()).unwrap();
     assert_eq!(listed["deleted_users"][0], "bob", "{listed}");
+    assert!(admin.does("export").contains("shop: [] # Left out: the deleted users \"bob\""));
+    let refused = run(&mut admin.ottla("apply -"), &file);
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("was deleted while"), "{refused:?}");
     assert!(explain().starts_with("Denied"));
 
     assert_refused(&mut admin.ottla("roles delete shop"), "Remove them first");

@@ -3,8 +3,12 @@
 
 use std::time::{Duration, Instant};
 
+use ottla_broker::controller::acls::AclChange;
 use ottla_broker::controller::admin::TopicSpec;
 use ottla_broker::controller::internal_topics::InternalTopic;
+use ottla_common::acl::{
+    AclEntry, AclOperation, HostPattern, Permission, ResourcePattern, ResourceType,
+};
 use ottla_common::clock::wall_time_ms;
 use ottla_common::types::{SHARE_GROUP_STATE, TopicId};
 use ottla_protocol::ErrorCode;
@@ -223,6 +227,39 @@ fn acquired(response: &ShareFetchResponse) -> Vec<(i64, i16)> {
     ranges
         .flat_map(|it| (it.first_offset..=it.last_offset).map(|at| (at, it.delivery_count)))
         .collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_waiting_fetch_gets_no_record_after_its_right_has_ended() {
+    let authorizer = [
+        ("authorizer.class.name", "kafka.security.authorizer.AclAuthorizer"),
+        ("allow.everyone.if.no.acl.found", "true"),
+    ];
+    for (resource_type, name) in [(ResourceType::Topic, "jobs"), (ResourceType::Group, "g")] {
+        let queue = Queue::start(1, &authorizer, &[]).await;
+        let mut a = queue.member("a").await;
+        queue.produce(&[("x", None)]).await;
+        assert_eq!(a.take().await, [(0, 1)]);
+        let waiting = ShareFetchRequest { max_wait_ms: 30_000, ..a.request(&[(0, ACCEPT)]) };
+        let sent = a.client.send(2, &waiting).await.unwrap();
+        queue.until_start_is(1).await;
+
+        let entry = |operation, permission| AclEntry {
+            principal: "User:*".to_owned(),
+            host: HostPattern::any(),
+            operation,
+            permission,
+        };
+        let entries = vec![
+            entry(AclOperation::All, Permission::Allow),
+            entry(AclOperation::Read, Permission::Deny),
+        ];
+        let change = (ResourcePattern::literal(resource_type, name), AclChange::Add(entries));
+        queue.brokers.broker(1).parts().admin.change_acls(&[change]).await.remove(0).unwrap();
+        queue.produce(&[("y", None)]).await;
+        assert_eq!(acquired(&a.client.receive::<ShareFetchRequest>(2, sent).await.unwrap()), []);
+        queue.brokers.stop().await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

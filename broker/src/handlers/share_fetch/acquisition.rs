@@ -16,6 +16,7 @@ use ottla_share::sessions::{INITIAL_EPOCH, Member, SessionView};
 use ottla_share::state::{PartitionId, ShareKey};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
+use crate::handlers::shared::authorization::{Operation, Resource};
 use crate::handlers::shared::context::Context;
 use crate::replication::waiting::FetchWaiter;
 use crate::share::leader::ShareLeader;
@@ -108,6 +109,7 @@ impl Acquisition {
                 sleep_until(deadline.min(Instant::now() + MEMORY_INTERVAL)).await;
                 continue;
             };
+            self.drop_forbidden(context);
             let max_bytes = self.demand.max_bytes.min(allowance);
             // Before the reading, so that fetches on other threads see it.
             held.set(max_bytes);
@@ -133,6 +135,26 @@ impl Acquisition {
             leader.wake_a_fetch();
         }
         self.results
+    }
+
+    /// Leaves out the partitions that the client may no longer read after a wait. Its next fetch
+    /// gets the error, which for the group belongs to the whole response.
+    fn drop_forbidden(&mut self, context: &Context) {
+        let image = context.parts.image.load();
+        if Arc::ptr_eq(&image.acls, &context.image.acls) {
+            return;
+        }
+        let context = Context { image, ..context.clone() };
+        let may_read = |it: Resource<'_>| context.is_authorized_unaudited(Operation::Read, it);
+        let may_read_group = may_read(Resource::Group(&self.member.group_id));
+        self.leaders.retain(|(_, leader)| {
+            let topic = Resource::Topic(&leader.partition.topic_partition().topic);
+            let is_allowed = may_read_group && may_read(topic);
+            if !is_allowed {
+                leader.wake_a_fetch();
+            }
+            is_allowed
+        });
     }
 
     /// The bytes of the acquired records.

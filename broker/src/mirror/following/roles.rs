@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use ottla_common::acl::{Permission, Role};
 use ottla_common::mirror::comparison::{Aspect, Mismatch};
 use ottla_common::principal::Principal;
 use ottla_protocol::ErrorCode;
@@ -38,6 +39,14 @@ pub(super) async fn compare(
             }];
         }
     };
+    let escapes = |name: &str, ours: &Role, user: &String| {
+        let mut entries = at_source.iter().map(|acl| &acl.entry);
+        !ours.deleted_users.contains(user)
+            && entries.any(|entry| {
+                entry.permission == Permission::Deny
+                    && entry.principal.strip_prefix("Role:") == Some(name)
+            })
+    };
     let differences = names.iter().filter_map(|name| match (there.get(*name), here.role(name)?) {
         (None, _) => Some(format!(
             "the ACLs of the role {name} apply here, but not at the source, which has no such role"
@@ -49,6 +58,12 @@ pub(super) async fn compare(
             "the role {name} has other members here than at the source. Mirrors do not copy \
              roles: use \"ottla roles set\""
         )),
+        (Some(theirs), ours) if theirs.deleted_users.iter().any(|it| escapes(name, ours, it)) => {
+            Some(format!(
+                "the denials of the role {name} also reach its deleted users at the source, but not \
+                 here; see \"ottla roles list\" there"
+            ))
+        }
         (Some(_), ours) => {
             let group = Principal::group(ours.groups.first()?.as_str());
             let cause = image.acl_obstacle(&group.to_string())?;

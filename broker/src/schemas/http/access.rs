@@ -12,7 +12,6 @@ use ottla_common::audit::{AuditKind, shortened};
 use ottla_common::http::HttpRequest;
 use ottla_common::principal::Principal;
 use ottla_common::protected_mode::REGISTRY;
-use ottla_common::topic_name::is_valid_name;
 use ottla_diagnostics::incidents::Incident;
 use ottla_diagnostics::report::{ClientName, IncidentKind};
 use ottla_metadata::image::MetadataImage;
@@ -90,19 +89,7 @@ impl Authorized {
     }
 
     fn decide(&self, authorizer: &Authorizer, asked: &Asked) -> Verdict<'_> {
-        let decide =
-            |access| authorizer.policy().decide(&self.image.acls, self.requester(), access);
-        let own = decide(asked.access());
-        let subject = asked.name.strip_prefix(SUBJECT_PREFIX).unwrap_or_default();
-        let topic = subject.strip_suffix("-value").or_else(|| subject.strip_suffix("-key"));
-        let Some(name) = topic.filter(|topic| is_valid_name(topic)) else { return own };
-        let weight = |verdict: &Verdict<'_>| match verdict {
-            Verdict::NoAcl { .. } => 0,
-            Verdict::NoMatchingAcl => 1,
-            _ if verdict.is_allowed() => 2,
-            _ => 3,
-        };
-        std::cmp::max_by_key(decide(Access { name, ..asked.access() }), own, weight)
+        authorizer.policy().decide_with_topic(&self.image.acls, self.requester(), asked.access())
     }
 
     /// For `ottla why`. A request has no client ID, so the principal and the host name the client.

@@ -160,8 +160,27 @@ fn warn_of_obstacles(acls: &[AclBinding], listing: &RoleListing) {
     for principal in BTreeSet::from_iter(sound.map(|acl| &acl.entry.principal)) {
         if let Some(cause) = listing.obstacle(principal) {
             eprintln!("Warning: the ACLs of {principal:?} are not in effect: {cause}");
+        } else if let Some(warning) = warning_for_role(principal, listing) {
+            eprintln!("Warning: {warning}");
         }
     }
+}
+
+/// What an ACL for a role that exists does not do, although it appears to.
+fn warning_for_role(principal: &str, listing: &RoleListing) -> Option<String> {
+    if let Some(name) = principal.strip_prefix("User:Role:") {
+        return listing.roles.contains_key(name).then(|| namesake_warning(name));
+    }
+    let name = principal.strip_prefix("Role:")?;
+    listing.uncounted_groups(name, listing.roles.get(name)?)
+}
+
+/// For ACLs that were added for a role while the cluster had none.
+pub(super) fn namesake_warning(role: &str) -> String {
+    format!(
+        "the ACLs of \"User:Role:{role}\" are for a user of that name, not for the role; if the \
+         role was meant, add them again for Role:{role}"
+    )
 }
 
 /// Each of the filters, for each spelling of a user.
@@ -193,7 +212,9 @@ pub(crate) async fn run(context: &Context, command: AclsCommand) -> anyhow::Resu
             let admin = context.admin().await?;
             let acls = matching(&admin, &filters).await?;
             warn_of_flaws(&acls);
-            if acls.iter().any(|acl| has_members(&acl.entry.principal)) {
+            let needs_roles =
+                |principal: &str| has_members(principal) || principal.starts_with("User:Role:");
+            if acls.iter().any(|acl| needs_roles(&acl.entry.principal)) {
                 warn_of_obstacles(&acls, &roles(&admin).await?);
             }
             print(output, &acls)
@@ -202,7 +223,8 @@ pub(crate) async fn run(context: &Context, command: AclsCommand) -> anyhow::Resu
             let mut acls = rule.bindings()?;
             let admin = context.admin().await?;
             let names_role = acls.iter().any(|acl| acl.entry.principal.starts_with("Role:"));
-            if names_role && roles(&admin).await?.roles.is_empty() {
+            let listing = if names_role { roles(&admin).await? } else { RoleListing::default() };
+            if listing.roles.is_empty() {
                 acls = acls.into_iter().map(without_roles).collect();
             }
             // All have the same principal.
@@ -210,7 +232,7 @@ pub(crate) async fn run(context: &Context, command: AclsCommand) -> anyhow::Resu
             if let Some(cause) = obstacle(&admin, principal).await? {
                 anyhow::bail!("the ACL would not apply: {cause}");
             }
-            if let Some(warning) = lookalike(principal) {
+            if let Some(warning) = lookalike(principal).or(warning_for_role(principal, &listing)) {
                 eprintln!("Warning: {warning}");
             }
             admin.create_acls(&acls).await?;

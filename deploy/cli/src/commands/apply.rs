@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use anyhow::Context as _;
 use clap::Args;
 use ottla_client::admin::Admin;
 use ottla_common::kafka_client::ClientError;
@@ -17,7 +16,7 @@ use crate::context::Context;
 use crate::files;
 use crate::output::{Color, Output, misuse, paint, printable};
 use crate::spec::changes::{Action, Change, Changes, Setting};
-use crate::spec::{Mistake, cluster, parse};
+use crate::spec::{Mistake, Spec, cluster, parse};
 
 /// How many of the topics that the file lacks are named.
 const NAMED_MAX: usize = 5;
@@ -50,7 +49,9 @@ pub(crate) async fn run(context: &Context, arguments: &ApplyArguments) -> anyhow
     let has = cluster::read(&admin, Some(&file)).await?;
     let file = file.read_for(&has);
     let mut changes = Changes::between(&file, &has, arguments.prune);
-    warn_of_lookalikes(&changes);
+    for warning in warnings(&changes, &file, &has) {
+        eprintln!("Warning: {warning}");
+    }
     check(&admin, &mut changes).await?;
     if !changes.mistakes.is_empty() {
         changes.mistakes.iter().for_each(|mistake| eprintln!("{}", placed(mistake)));
@@ -61,17 +62,14 @@ pub(crate) async fn run(context: &Context, arguments: &ApplyArguments) -> anyhow
     let count = count_of(changes.list.len(), "change");
     if !arguments.dry_run {
         const AGAIN: &str = "the changes before it were made, and a second run makes the rest";
-        for change in &changes.list {
-            let failed = |error: OperationError| placed(&change.refusal(error.to_string()));
-            let made = cluster::change(&admin, change, false).await;
-            made.map_err(|error| anyhow::anyhow!("{} ({AGAIN})", failed(error)))?;
+        for together in changes.list.chunk_by(Change::shares_request) {
+            let Err(error) = cluster::make(&admin, together).await else { continue };
+            let [first, others @ ..] = together else { continue };
+            let Mistake { line, cause } = first.refusal(error.to_string());
+            let more = if others.is_empty() { "" } else { ", or an ACL that follows" };
+            let cause = format!("cannot {} {}{more}: {cause}", first.verb(), first.subject());
+            anyhow::bail!("{} ({AGAIN})", placed(&Mistake { line, cause }));
         }
-        let made = cluster::change_acls(&admin, &changes.list).await;
-        made.with_context(|| format!("{name}: all changes were made except those of ACLs"))?;
-        let made = cluster::remove_from_roles(&admin, &changes.list).await;
-        made.with_context(|| {
-            format!("{name}: all changes were made except removals of roles and members")
-        })?;
     }
     printed?;
     print_notes(&changes, arguments.dry_run);
@@ -82,21 +80,36 @@ pub(crate) async fn run(context: &Context, arguments: &ApplyArguments) -> anyhow
     }
 }
 
-/// Names the users in new ACLs that may have been meant as a group or a role.
-fn warn_of_lookalikes(changes: &Changes) {
-    let warnings = changes.list.iter().filter_map(|change| match &change.action {
-        Action::AddAcl(acl) => lookalike(&acl.entry.principal),
-        _ => None,
-    });
-    for warning in warnings.collect::<BTreeSet<String>>() {
-        eprintln!("Warning: {warning}");
+/// Names the new users that were probably meant otherwise, and the roles whose groups do not count.
+fn warnings(changes: &Changes, file: &Spec, cluster: &Spec) -> BTreeSet<String> {
+    let mut warnings = BTreeSet::new();
+    let mut warn_of_groups = |name: &str| {
+        let role = file.role(name).or(cluster.role(name));
+        let listing = cluster.listing.as_ref();
+        warnings.extend(role.zip(listing).and_then(|(role, it)| it.uncounted_groups(name, role)));
+    };
+    let mut principals = Vec::new();
+    for change in &changes.list {
+        match &change.action {
+            Action::AddAcl(acl) => {
+                principals.push(&acl.entry.principal);
+                acl.entry.principal.strip_prefix("Role:").into_iter().for_each(&mut warn_of_groups);
+            }
+            Action::ChangeRole { name, change } if !change.new_members().is_empty() => {
+                principals.extend(change.new_members());
+                warn_of_groups(name);
+            }
+            _ => {}
+        }
     }
+    warnings.extend(principals.into_iter().filter_map(|principal| lookalike(principal)));
+    warnings
 }
 
 /// Adds what the cluster would refuse to the mistakes, so that a bad file changes nothing.
 async fn check(admin: &Admin, changes: &mut Changes) -> Result<(), ClientError> {
     for change in &changes.list {
-        match cluster::change(admin, change, true).await {
+        match cluster::check(admin, change).await {
             Ok(()) => {}
             Err(OperationError::Client(error)) if error.code().is_none() => return Err(error),
             Err(OperationError::Client(error)) if error.code() == Some(TopicAlreadyExists) => {

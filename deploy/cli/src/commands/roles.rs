@@ -2,12 +2,14 @@
 
 use clap::{Args, Subcommand};
 use ottla_client::admin::Admin;
+use ottla_common::acl::AclFilter;
 use ottla_common::principal::Principal;
 use ottla_common::quantities::count_of;
 use ottla_common::role_requests::RoleChange;
-use ottla_operations::acls::{obstacle, parse_member, parse_role};
+use ottla_operations::acls::{lookalike, obstacle, parse_member, parse_role};
 use serde_json::{Value, json};
 
+use super::acls::namesake_warning;
 use crate::context::Context;
 
 #[derive(Debug, Subcommand)]
@@ -75,15 +77,22 @@ pub(crate) async fn run(context: &Context, command: RolesCommand) -> anyhow::Res
         }
         RolesCommand::Delete { name } => (name, RoleChange::Delete, format!("Deleted role {name}")),
     };
-    if let RoleChange::Create { members, .. }
-    | RoleChange::Add(members)
-    | RoleChange::Replace(members) = &change
-        && let Some(group) = members.iter().find(|member| member.starts_with("Group:"))
+    for warning in change.new_members().iter().filter_map(|member| lookalike(member)) {
+        eprintln!("Warning: {warning}");
+    }
+    if let Some(group) = change.new_members().iter().find(|member| member.starts_with("Group:"))
         && let Ok(Some(cause)) = obstacle(&admin, group).await
     {
         eprintln!("Warning: groups do not count as members yet: {cause}");
     }
     admin.change_role(name, change, false).await?;
+    let of_namesake =
+        AclFilter { principal: Some(format!("User:Role:{name}")), ..AclFilter::default() };
+    if matches!(command, RolesCommand::Create { .. })
+        && admin.describe_acls(&of_namesake).await.is_ok_and(|acls| !acls.is_empty())
+    {
+        eprintln!("Warning: {}", namesake_warning(name));
+    }
     context.output.done(done)
 }
 

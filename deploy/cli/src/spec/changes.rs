@@ -1,5 +1,6 @@
 //! The differences between a file and a cluster, as the changes that remove them. Pure.
 
+mod order;
 mod roles;
 
 use std::cmp::Reverse;
@@ -44,8 +45,8 @@ pub(crate) struct Change {
 
 #[derive(Debug, Default)]
 pub(crate) struct Changes {
-    /// In the order in which they are made. ACLs and removals from roles are last, since they may
-    /// take our own rights away.
+    /// In the order in which they are made. ACLs and members are last, since they may take our own
+    /// rights away.
     pub list: Vec<Change>,
     /// How many configs, ACLs and quotas stay that pruning would remove.
     pub not_pruned: usize,
@@ -84,6 +85,7 @@ impl Changes {
         changes.add_to_roles(file, cluster);
         changes.acls(file, cluster);
         changes.remove_from_roles(file, cluster);
+        order::sort(&mut changes.list, cluster);
         changes
     }
 
@@ -206,6 +208,14 @@ impl Setting {
 }
 
 impl Change {
+    /// Whether one request makes both. Between two, we might lose our own rights.
+    pub(crate) fn shares_request(&self, next: &Self) -> bool {
+        matches!(
+            (&self.action, &next.action),
+            (Action::AddAcl(_), Action::AddAcl(_)) | (Action::RemoveAcl(_), Action::RemoveAcl(_))
+        )
+    }
+
     /// `create`, `change` or `remove`.
     pub(crate) fn verb(&self) -> &'static str {
         match self.action {

@@ -143,13 +143,36 @@ async fn acls(admin: &Admin) -> Result<Option<BTreeMap<AclBinding, Line>>, Clien
     }
 }
 
-/// Makes a change, or with `checks_only` asks whether the cluster would. It leaves ACLs to
-/// [`change_acls`], and removals to [`remove_from_roles`].
-pub(crate) async fn change(
-    admin: &Admin,
-    change: &Change,
-    checks_only: bool,
-) -> Result<(), OperationError> {
+/// Asks whether the cluster would make a change. It cannot tell for ACLs, nor for removals from
+/// roles, which may depend on those.
+pub(crate) async fn check(admin: &Admin, change: &Change) -> Result<(), OperationError> {
+    match change.action {
+        Action::ChangeRole { change: RoleChange::Remove(_) | RoleChange::Delete, .. } => Ok(()),
+        _ => request(admin, change, true).await,
+    }
+}
+
+/// Makes changes that [share a request](Change::shares_request).
+pub(crate) async fn make(admin: &Admin, changes: &[Change]) -> Result<(), OperationError> {
+    let (mut added, mut removed) = (Vec::new(), Vec::new());
+    for change in changes {
+        match &change.action {
+            Action::AddAcl(acl) => added.push(acl.clone()),
+            Action::RemoveAcl(acl) => removed.push(AclFilter::from(acl.clone())),
+            _ => request(admin, change, false).await?,
+        }
+    }
+    if !added.is_empty() {
+        admin.create_acls(&added).await?;
+    }
+    if !removed.is_empty() {
+        admin.delete_acls(&removed).await?;
+    }
+    Ok(())
+}
+
+/// Does nothing for an ACL.
+async fn request(admin: &Admin, change: &Change, checks_only: bool) -> Result<(), OperationError> {
     let settings = change.settings.iter();
     match &change.action {
         Action::CreateTopic(topic) => {
@@ -179,50 +202,12 @@ pub(crate) async fn change(
             let rates: Vec<_> = settings.map(|it| (it.key.clone(), rate(it))).collect();
             admin.alter_client_quotas(entity, &rates, checks_only).await?;
         }
-        Action::ChangeRole { name, change } if !is_removal(change) => {
+        Action::ChangeRole { name, change } => {
             admin.change_role(name, change.clone(), checks_only).await?;
         }
-        Action::AddAcl(_) | Action::RemoveAcl(_) | Action::ChangeRole { .. } => {}
+        Action::AddAcl(_) | Action::RemoveAcl(_) => {}
     }
     Ok(())
-}
-
-/// Adds ACLs, then removes ACLs, each in one request: between two, we might lose our own rights.
-pub(crate) async fn change_acls(admin: &Admin, changes: &[Change]) -> Result<(), ClientError> {
-    let (mut added, mut removed) = (Vec::new(), Vec::new());
-    for change in changes {
-        match &change.action {
-            Action::AddAcl(acl) => added.push(acl.clone()),
-            Action::RemoveAcl(acl) => removed.push(AclFilter::from(acl.clone())),
-            _ => {}
-        }
-    }
-    if !added.is_empty() {
-        admin.create_acls(&added).await?;
-    }
-    if !removed.is_empty() {
-        admin.delete_acls(&removed).await?;
-    }
-    Ok(())
-}
-
-/// Removes members and roles. It follows [`change_acls`].
-pub(crate) async fn remove_from_roles(
-    admin: &Admin,
-    changes: &[Change],
-) -> Result<(), ClientError> {
-    for Change { action, .. } in changes {
-        if let Action::ChangeRole { name, change } = action
-            && is_removal(change)
-        {
-            admin.change_role(name, change.clone(), false).await?;
-        }
-    }
-    Ok(())
-}
-
-fn is_removal(change: &RoleChange) -> bool {
-    matches!(change, RoleChange::Remove(_) | RoleChange::Delete)
 }
 
 fn all<K, T>(results: Results<K, T>) -> Result<(), ClientError> {

@@ -185,8 +185,8 @@ fn roles_grow_before_the_acls_change_and_shrink_afterwards() {
     let cluster = format!("roles: {{kept: [a, b], old: []}}\n{}", acl("old"));
     let file = format!("roles: {{kept: [b, c], new: 'Group:g'}}\n{}", acl("new"));
     let expected = [
-        "change role \"kept\" + member: User:c",
         "create role \"new\" + member: Group:g",
+        "change role \"kept\" + member: User:c",
         "create ACL: Allow Role:new to Read Topic \"t\" from *",
         "remove ACL: Allow Role:old to Read Topic \"t\" from *",
         "change role \"kept\" - member: User:a",
@@ -209,6 +209,31 @@ fn roles_grow_before_the_acls_change_and_shrink_afterwards() {
         assert!(mistakes.len() == 1 && mistakes[0].cause.contains(cause), "{mistakes:?}");
     }
     assert!(diff("acls: []", &acl("missing"), true).0.is_empty());
+}
+
+#[test]
+fn nobody_holds_a_right_in_between_and_the_right_to_change_acls_ends_last() {
+    let cluster = "roles: {a-ops: me, blocked: [old], payroll: [dave], readers: []}\nacls:\n\
+        - {user: ['Role:a-ops', me], operations: Alter, cluster: true}\n\
+        - {user: 'Role:readers', operations: Read, topic: [kept, lost]}\n\
+        - {user: ['Role:blocked', eve], operations: Read, topic: kept, deny: true}";
+    let file = "roles: {a-ops: [], blocked: [new], payroll: [], readers: [new]}\nacls:\n\
+        - {user: 'Role:a-ops', operations: Alter, cluster: true}\n\
+        - {user: ['Role:readers', 'Role:payroll'], operations: Read, topic: kept}\n\
+        - {user: ['Role:blocked', paula], operations: Read, topic: kept, deny: true}";
+    let expected = [
+        "create ACL: Deny User:paula to Read Topic \"kept\" from *",
+        "remove ACL: Allow Role:readers to Read Topic \"lost\" from *",
+        "change role \"payroll\" - member: User:dave",
+        "change role \"blocked\" + member: User:new",
+        "change role \"readers\" + member: User:new",
+        "create ACL: Allow Role:payroll to Read Topic \"kept\" from *",
+        "change role \"blocked\" - member: User:old",
+        "remove ACL: Deny User:eve to Read Topic \"kept\" from *",
+        "remove ACL: Allow User:me to Alter Cluster \"kafka-cluster\" from *",
+        "change role \"a-ops\" - member: User:me",
+    ];
+    assert_eq!(diff(file, cluster, true).0, expected);
 }
 
 #[test]

@@ -106,7 +106,15 @@ fn roles(roles: &BTreeMap<String, Located<Role>>) -> Vec<String> {
             text => text,
         };
         let members: Vec<String> = role.members().map(|it| member(it.to_string())).collect();
-        format!("{}: [{}]", scalar(name), members.join(", "))
+        let line = format!("{}: [{}]", scalar(name), members.join(", "));
+        let deleted: Vec<String> = role.deleted_users.iter().map(|user| quoted(user)).collect();
+        if deleted.is_empty() {
+            return line;
+        }
+        format!(
+            "{line} # Left out: the deleted users {}, whom its denials still reach",
+            deleted.join(", ")
+        )
     });
     nested("roles", lines.collect())
 }

@@ -114,6 +114,7 @@ mod tests {
         assert_eq!(config.sasl.listeners["SASL_PLAINTEXT"].group_claims(), ["groups", "a.b"]);
         assert!(!read("").unwrap().sasl.reads_groups());
         assert!(read("$.groups[*]").is_err() && read("\"groups\"").is_err());
+        assert!(read("groups;roles").is_err() && read("groups roles").is_err());
     }
 
     #[test]

@@ -361,6 +361,10 @@ impl<'a> Lookup<'a> {
     fn group_claims(&self) -> Result<Vec<String>, Problem> {
         let paths = self.list(GROUP_CLAIMS_KEY).map(|path| path.strip_prefix("$.").unwrap_or(path));
         let checked = paths.map(|path| {
+            if path.contains(|c: char| c == ';' || c.is_whitespace()) {
+                let reason = format!("{path:?}: put commas between the claims");
+                return Err(self.problem(GROUP_CLAIMS_KEY, reason));
+            }
             if path.is_empty() || path.contains(['[', '*', '"', '\'', '\\']) {
                 let reason = format!(
                     "{path:?} is not a claim's path; join names with dots and quote nothing, as in \

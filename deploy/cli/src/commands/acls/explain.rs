@@ -8,7 +8,8 @@ use clap::Args;
 use ottla_client::admin::{Admin, ConfigResource};
 use ottla_common::acl::{
     Access, AclBinding, AclFilter, AclOperation, AclPolicy, AclSet, CLUSTER_NAME, LoginGroups,
-    PatternFilter, Requester, ResourcePattern, ResourceType, WILDCARD, WILDCARD_PRINCIPAL,
+    PatternFilter, Requester, ResourcePattern, ResourceType, SUBJECT_PREFIX, WILDCARD,
+    WILDCARD_PRINCIPAL,
 };
 use ottla_common::principal::Principal;
 use ottla_common::role_requests::RoleListing;
@@ -60,7 +61,9 @@ pub(crate) async fn run(context: &Context, arguments: &ExplainArguments) -> anyh
         ..AclFilter::default()
     };
     let admin = context.admin().await?;
-    let acls = matching(&admin, &accesses.iter().map(filter).collect::<Vec<_>>()).await?;
+    let of_topics: Vec<_> = accesses.iter().filter_map(|it| it.on_topic_of_subject()).collect();
+    let filters: Vec<_> = accesses.iter().chain(&of_topics).map(filter).collect();
+    let acls = matching(&admin, &filters).await?;
     let meant = spellings(&user.name);
     warn_of_flaws(acls.iter().filter(|acl| meant.contains(&acl.entry.principal)));
     let listing = match acls.iter().any(|acl| has_members(&acl.entry.principal)) {
@@ -82,7 +85,8 @@ pub(crate) async fn run(context: &Context, arguments: &ExplainArguments) -> anyh
     let (policy, mut acls) = (policy(&admin).await?, acls.into_iter().collect::<AclSet>());
     listing.roles.into_iter().for_each(|(name, role)| acls.set_role(name, Some(role)));
     let requester = Requester { principal: user, groups: &groups, host };
-    let verdicts = accesses.iter().map(|access| policy.decide(&acls, requester, *access));
+    let verdicts =
+        accesses.iter().map(|access| policy.decide_with_topic(&acls, requester, *access));
     let verdict = verdicts
         .reduce(|own, other| if !own.is_allowed() && other.is_allowed() { other } else { own });
     let verdict = verdict.context("no access to decide")?;
@@ -120,6 +124,7 @@ fn groups(arguments: &ExplainArguments, acls: &[AclBinding], listing: &RoleListi
 fn alternatives(access: Access<'_>) -> Vec<Access<'_>> {
     let on_cluster = Access { resource_type: ResourceType::Cluster, name: CLUSTER_NAME, ..access };
     match (access.resource_type, access.operation) {
+        _ if access.name.starts_with(SUBJECT_PREFIX) => vec![access],
         (ResourceType::Topic, AclOperation::Create | AclOperation::Delete) => {
             vec![access, on_cluster]
         }

@@ -1,7 +1,4 @@
 //! The differences in roles, and the mistakes between roles and ACLs. Pure.
-//!
-//! Roles and members are added before the ACLs change, and removed afterwards. So a file can move
-//! rights, also our own, between users and roles.
 
 use std::collections::BTreeSet;
 
@@ -20,6 +17,15 @@ impl Changes {
                 return self.mistakes.push(Mistake::new(*line, cause));
             }
             let has = cluster.role(name);
+            if let Some(user) =
+                has.and_then(|has| has.deleted_users.intersection(&wanted.users).next())
+            {
+                let cause = format!(
+                    "the user {user:?} was deleted while it was a member of {name}; take it out of \
+                     the file, or give the role to the new user of that name with \"ottla roles add\""
+                );
+                self.mistakes.push(Mistake::new(*line, cause));
+            }
             let members = missing(wanted, has.unwrap_or(&Role::default()));
             let change = match has {
                 None => {
