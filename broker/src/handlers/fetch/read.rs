@@ -145,9 +145,11 @@ impl ConsumerFetch {
                 last_fetched_epoch: wanted.last_fetched_epoch,
             }),
         };
+        // Before the read: a record that arrives during it is no backlog, and must not end a wait.
+        let end = partition.upper_bound(reader);
         let read = partition.read(request).await?;
         let nearer = nearer.filter(|_| read.diverging_epoch.is_none());
-        let is_behind = read.next_offset < partition.upper_bound(reader);
+        let is_behind = read.next_offset < end;
         let preferred_read_replica = nearer.map_or(-1, |id| id.0);
         Ok((PartitionData { preferred_read_replica, ..success(read) }, is_behind))
     }
