@@ -34,7 +34,7 @@ fn translate(pattern: &str) -> String {
             // Java has no POSIX classes of this form: `[[:a:]]` holds a colon and a letter.
             '[' if depth > 0 && rest.starts_with(':') => {
                 depth += 1;
-                out.push_str(r"[\x3a");
+                out.push_str("[[:]");
                 next(&mut rest);
                 continue;
             }

@@ -97,6 +97,15 @@ impl KeySet {
         self.0.iter().any(|key| key.fingerprint == *fingerprint)
     }
 
+    /// Whether a token names a key that is not in the set. Verifies nothing.
+    pub fn lacks_key_of(&self, token: &str) -> bool {
+        let header = token.split('.').next().filter(|header| header.len() <= HEADER_SIZE_MAX);
+        header.and_then(json).is_some_and(|header| {
+            let id = text(&header, "kid");
+            !self.0.iter().any(|key| id.is_none() || key.id.as_deref() == id)
+        })
+    }
+
     /// `now_ms` is wall time.
     pub fn verify(
         &self,

@@ -29,7 +29,7 @@ const COMMON: Order = &[
     ("internal_topics", &["types"]),
     ("trash_requests", &["types"]),
     ("mirror", &["types"]),
-    ("acl", &["principal"]),
+    ("acl", &["principal", "topic_name"]),
     ("role_requests", &["acl"]),
     ("audit", &["clock", "log_throttle", "text"]),
     ("config", &["text"]),

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use ottla_common::clock::{monotonic_ms, wall_time_ms};
+use ottla_common::clock::monotonic_ms;
 use ottla_common::kerberos;
 use ottla_metadata::image::MetadataImage;
 use ottla_protocol::frame::EncodedFrame;
@@ -115,8 +115,8 @@ fn begin_without_handshake(
     })
 }
 
-/// Does what takes time: verifies a Kerberos ticket, or looks for the key of an OAuth token. Returns
-/// the body.
+/// Does what takes time: verifies a Kerberos ticket, or looks for the key of an OAuth token.
+/// Returns the body.
 async fn prepare_first_message(
     context: &Context,
     listener: &SaslListener,
@@ -141,7 +141,7 @@ async fn prepare_first_message(
         let ticket = Box::pin(acceptor.accept(&message)).await;
         session.lock().set_ticket(ticket);
     } else if let Ok(BearerMessage { token, .. }) = BearerMessage::parse(&message) {
-        Box::pin(listener.await_signing_key(token, wall_time_ms())).await;
+        Box::pin(listener.await_signing_key(token)).await;
     }
     Ok(Reader::new(body))
 }

@@ -102,9 +102,9 @@ impl SaslListener {
     }
 
     /// Precedes the verification of an OAuth token, whose key may be new.
-    pub(crate) async fn await_signing_key(&self, token: &str, wall_ms: i64) {
+    pub(crate) async fn await_signing_key(&self, token: &str) {
         if let Some(provider) = &self.provider {
-            provider.await_key(token, wall_ms).await;
+            provider.await_key(token).await;
         }
     }
 

@@ -52,8 +52,8 @@ impl ProviderKeys {
 
     /// Looks for the key of a token at the provider, if it is unknown. Providers sign with a new
     /// key at once, and clients take a refusal as final.
-    pub async fn await_key(&self, token: &str, wall_ms: i64) {
-        let is_known = || self.verify(token, wall_ms) != Err(JwtError::UnknownKey);
+    pub async fn await_key(&self, token: &str) {
+        let is_known = || !self.keys.load().lacks_key_of(token);
         if is_known() {
             return;
         }
@@ -65,7 +65,12 @@ impl ProviderKeys {
     }
 
     pub fn verify(&self, token: &str, wall_ms: i64) -> Result<Login, JwtError> {
-        self.keys.load().verify(token, &self.config, wall_ms)
+        let verified = self.keys.load().verify(token, &self.config, wall_ms);
+        // Also for a token that names no key, and fits none.
+        if verified == Err(JwtError::UnknownKey) {
+            self.wanted.notify_one();
+        }
+        verified
     }
 
     pub(super) fn has(&self, fingerprint: &[u8; 32]) -> bool {

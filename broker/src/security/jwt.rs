@@ -24,6 +24,10 @@ impl KeySet {
         self.0.has(fingerprint)
     }
 
+    pub(super) fn lacks_key_of(&self, token: &str) -> bool {
+        self.0.lacks_key_of(token)
+    }
+
     /// `now_ms` is wall time.
     pub(crate) fn verify(
         &self,

@@ -21,6 +21,8 @@ pub enum ErrorKind {
     Expired,
     /// The keytab has no key that fits.
     WrongKey,
+    /// The KDC has refused the client's key, and counts that against its account.
+    RefusedKey,
     /// The KDC does not know the service.
     UnknownService,
     KdcUnreachable,
@@ -45,8 +47,10 @@ impl Error {
             // TKT_NYV, SKEW, and a skewed reply of the KDC.
             33 | 37 | 148 => ErrorKind::ClockSkew,
             32 => ErrorKind::Expired,
-            // PREAUTH_FAILED, BAD_INTEGRITY, NOT_US, BADKEYVER, NOKEY, and a missing keytab entry.
-            24 | 31 | 35 | 44 | 45 | 181 => ErrorKind::WrongKey,
+            // PREAUTH_FAILED.
+            24 => ErrorKind::RefusedKey,
+            // BAD_INTEGRITY, NOT_US, BADKEYVER, NOKEY, and a missing keytab entry.
+            31 | 35 | 44 | 45 | 181 => ErrorKind::WrongKey,
             7 => ErrorKind::UnknownService,
             156 => ErrorKind::KdcUnreachable,
             _ if major == CREDENTIALS_EXPIRED => ErrorKind::Expired,

@@ -127,7 +127,7 @@ impl KerberosClient {
             (ErrorKind::UnknownService, _) => {
                 "the service name and the host must be those in the server's principal".to_owned()
             }
-            (ErrorKind::WrongKey, TicketSource::Keytab(path)) => format!(
+            (ErrorKind::RefusedKey, TicketSource::Keytab(path)) => format!(
                 "the keytab {path} must have the principal's current key (\"klist -k\"); until it \
                  changes, the KDC is asked once in {} minutes",
                 REFUSAL_PAUSE.as_secs() / 60

@@ -60,7 +60,7 @@ impl KeytabCache {
             self.name = new_name();
             begun = begin(&self.name);
         }
-        let refusal = begun.as_ref().err().filter(|error| error.kind == ErrorKind::WrongKey);
+        let refusal = begun.as_ref().err().filter(|error| error.kind == ErrorKind::RefusedKey);
         self.refusal = refusal.map(|error| (Instant::now(), error.clone()));
         begun
     }

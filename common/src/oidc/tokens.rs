@@ -101,7 +101,7 @@ impl IdentityProvider {
 
     /// Replaces the tokens (OpenID Connect Core, section 12). The refresh token may have changed
     /// even after an error: a provider that rotates it has spent the old one once it has answered.
-    /// So `store` gets the new one before anything else can fail or be interrupted, and at last all.
+    /// So `store` gets the new one before anything else can fail, and at the end all tokens.
     pub(super) async fn refresh(
         &self,
         tokens: &mut PersonTokens,

@@ -60,8 +60,8 @@ pub(super) async fn compare(
         )),
         (Some(theirs), ours) if theirs.deleted_users.iter().any(|it| escapes(name, ours, it)) => {
             Some(format!(
-                "the denials of the role {name} also reach its deleted users at the source, but not \
-                 here; see \"ottla roles list\" there"
+                "the denials of the role {name} also reach its deleted users at the source, but \
+                 not here; see \"ottla roles list\" there"
             ))
         }
         (Some(_), ours) => {

@@ -63,7 +63,7 @@ impl HttpLogins {
                 ("Basic", verified.map(|principal| (principal, Arc::default())))
             }
             Some(Credentials::Bearer(token)) => {
-                listener.await_signing_key(token.expose(), wall_time_ms()).await;
+                listener.await_signing_key(token.expose()).await;
                 let login = listener.verify_token(token.expose(), wall_time_ms());
                 ("Bearer", login.map(|login| (login.principal, login.groups)))
             }

@@ -122,12 +122,14 @@ fn print_names(output: Output, line: &str) -> anyhow::Result<()> {
 /// Leaves a refresh that is due to another process, which outlives our timeout. If we ended in the
 /// middle of it, the next refresh token would be lost, and with it the login.
 async fn refresh_elsewhere(sign_on: &SignOn, flags: &[String]) -> anyhow::Result<()> {
-    if sign_on.needs_refresh() {
-        let mut helper = std::process::Command::new(std::env::current_exe()?);
-        helper.args(["topics", "list"]).args(flags).process_group(0);
-        helper.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
+    if !sign_on.needs_refresh() {
+        return Ok(());
     }
-    while sign_on.needs_refresh() {
+    let mut command = std::process::Command::new(std::env::current_exe()?);
+    command.args(["topics", "list"]).args(flags).process_group(0);
+    let mut helper =
+        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
+    while sign_on.needs_refresh() && helper.try_wait()?.is_none() {
         tokio::time::sleep(REFRESH_POLL).await;
     }
     Ok(())

@@ -180,7 +180,7 @@ fn what_a_cluster_cannot_do_is_placed_on_its_line() {
 }
 
 #[test]
-fn roles_grow_before_the_acls_change_and_shrink_afterwards() {
+fn a_role_is_created_before_its_acls_and_deleted_after_them() {
     let acl = |role: &str| format!("acls: [{{user: 'Role:{role}', operations: Read, topic: t}}]");
     let cluster = format!("roles: {{kept: [a, b], old: []}}\n{}", acl("old"));
     let file = format!("roles: {{kept: [b, c], new: 'Group:g'}}\n{}", acl("new"));
@@ -188,8 +188,8 @@ fn roles_grow_before_the_acls_change_and_shrink_afterwards() {
         "create role \"new\" + member: Group:g",
         "change role \"kept\" + member: User:c",
         "create ACL: Allow Role:new to Read Topic \"t\" from *",
-        "remove ACL: Allow Role:old to Read Topic \"t\" from *",
         "change role \"kept\" - member: User:a",
+        "remove ACL: Allow Role:old to Read Topic \"t\" from *",
         "remove role \"old\"",
     ];
     assert_eq!(diff(&file, &cluster, true).0, expected);
@@ -223,17 +223,31 @@ fn nobody_holds_a_right_in_between_and_the_right_to_change_acls_ends_last() {
         - {user: ['Role:blocked', paula], operations: Read, topic: kept, deny: true}";
     let expected = [
         "create ACL: Deny User:paula to Read Topic \"kept\" from *",
-        "remove ACL: Allow Role:readers to Read Topic \"lost\" from *",
-        "change role \"payroll\" - member: User:dave",
         "change role \"blocked\" + member: User:new",
-        "change role \"readers\" + member: User:new",
+        "change role \"payroll\" - member: User:dave",
         "create ACL: Allow Role:payroll to Read Topic \"kept\" from *",
+        "remove ACL: Allow Role:readers to Read Topic \"lost\" from *",
+        "change role \"readers\" + member: User:new",
         "change role \"blocked\" - member: User:old",
         "remove ACL: Deny User:eve to Read Topic \"kept\" from *",
         "remove ACL: Allow User:me to Alter Cluster \"kafka-cluster\" from *",
         "change role \"a-ops\" - member: User:me",
     ];
     assert_eq!(diff(file, cluster, true).0, expected);
+
+    let alter =
+        |user: &str| format!("acls: [{{user: '{user}', operations: Alter, cluster: true}}]");
+    let cluster =
+        format!("roles: {{former: [me], next: [], unused: []}}\n{}", alter("Role:former"));
+    let file = format!("roles: {{former: [me, guest], next: [me]}}\n{}", alter("Role:next"));
+    let expected = [
+        "change role \"next\" + member: User:me",
+        "create ACL: Allow Role:next to Alter Cluster \"kafka-cluster\" from *",
+        "remove role \"unused\"",
+        "remove ACL: Allow Role:former to Alter Cluster \"kafka-cluster\" from *",
+        "change role \"former\" + member: User:guest",
+    ];
+    assert_eq!(diff(&file, &cluster, true).0, expected);
 }
 
 #[test]

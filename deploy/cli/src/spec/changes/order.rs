@@ -1,10 +1,12 @@
 //! The order of the changes of ACLs and roles. Pure.
 //!
 //! They take several requests. So that nobody holds a right in between that neither the old nor the
-//! new state gives them, denials begin first and end last. The exception is the right to change
-//! ACLs: it is taken away at the very end, since it may be the one with which we work.
+//! new state gives them, denials begin early and end late, and a role's new Allows wait until its
+//! old members have left, as its new members wait until its old Allows are gone. All ACLs are added
+//! before any is removed, since a resource without ACLs may be open to everyone. The right to
+//! change ACLs comes first and goes last: it may be the one with which we work.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_common::acl::{AclBinding, AclOperation, Permission, ResourceType};
 use ottla_common::role_requests::RoleChange;
@@ -16,83 +18,109 @@ use crate::spec::Spec;
 enum Stage {
     /// Topics, configs, quotas and new roles.
     Others,
+    JoinAdministeringRole,
+    /// Also the right to change ACLs.
     AddDenial,
-    /// What a role loses, if new members would get its old Allows, or old members its new ones.
-    ShrinkEarly,
     JoinDenyingRole,
     JoinRole,
     AddAllow,
-    RemoveAllow,
     LeaveRole,
+    AddAllowOfShrunkRole,
+    RemoveAllow,
+    JoinRoleWithFewerAllows,
     LeaveDenyingRole,
     RemoveDenial,
-    RemoveAdministration,
-    LeaveAdministeringRole,
     DeleteRole,
+    RemoveAdministration,
+    JoinDemotedRole,
+    LeaveAdministeringRole,
+    DeleteAdministeringRole,
 }
 
-/// Sets of roles, by name.
-#[derive(Default)]
-struct Roles {
+/// What a role has, and what happens to it.
+#[derive(Clone, Copy, Default)]
+struct RoleFacts {
     /// Before or after the changes.
-    denying: BTreeSet<String>,
-    /// Before the changes.
-    administering: BTreeSet<String>,
-    gaining_members: BTreeSet<String>,
-    gaining_allows: BTreeSet<String>,
+    denies: bool,
+    administered: bool,
+    will_administer: bool,
+    gains_allows: bool,
+    loses_allows: bool,
+    loses_members: bool,
 }
 
 pub(super) fn sort(changes: &mut [Change], cluster: &Spec) {
-    let mut roles = Roles::default();
-    for acl in cluster.acls.iter().flat_map(|acls| acls.keys()) {
-        roles.denying.extend(role_of(acl).filter(|_| is_denial(acl)));
-        roles.administering.extend(role_of(acl).filter(|_| administers(acl)));
-    }
-    for change in changes.iter() {
+    let roles = facts(changes, cluster);
+    let of = |name: Option<&str>| name.and_then(|it| roles.get(it)).copied().unwrap_or_default();
+    changes.sort_by_cached_key(|change| match &change.action {
+        Action::AddAcl(acl) => stage_of_addition(acl, of(role_of(acl))),
+        Action::RemoveAcl(acl) if is_denial(acl) => Stage::RemoveDenial,
+        Action::RemoveAcl(acl) if administers(acl) => Stage::RemoveAdministration,
+        Action::RemoveAcl(_) => Stage::RemoveAllow,
+        Action::ChangeRole { name, change } => stage_of_role(change, of(Some(name))),
+        _ => Stage::Others,
+    });
+}
+
+fn facts(changes: &[Change], cluster: &Spec) -> BTreeMap<String, RoleFacts> {
+    let mut roles: BTreeMap<String, RoleFacts> = BTreeMap::new();
+    let (mut added, mut removed) = (BTreeSet::new(), BTreeSet::new());
+    for change in changes {
         match &change.action {
-            Action::AddAcl(acl) if is_denial(acl) => roles.denying.extend(role_of(acl)),
-            Action::AddAcl(acl) => roles.gaining_allows.extend(role_of(acl)),
-            Action::ChangeRole { name, change: RoleChange::Add(_) | RoleChange::Replace(_) } => {
-                roles.gaining_members.insert(name.clone());
+            Action::AddAcl(acl) => _ = added.insert(acl),
+            Action::RemoveAcl(acl) => _ = removed.insert(acl),
+            Action::ChangeRole { name, change: RoleChange::Remove(_) } => {
+                roles.entry(name.clone()).or_default().loses_members = true;
             }
             _ => {}
         }
     }
-    changes.sort_by_cached_key(|change| roles.stage(&change.action));
+    let stored = cluster.acls.iter().flat_map(|acls| acls.keys());
+    for acl in stored.chain(added.iter().copied()) {
+        let Some(name) = role_of(acl) else { continue };
+        let role = roles.entry(name.to_owned()).or_default();
+        let (is_new, is_removed) = (added.contains(acl), removed.contains(acl));
+        role.denies |= is_denial(acl);
+        role.administered |= administers(acl) && !is_new;
+        role.will_administer |= administers(acl) && !is_removed;
+        role.gains_allows |= !is_denial(acl) && is_new;
+        role.loses_allows |= !is_denial(acl) && is_removed;
+    }
+    roles
 }
 
-impl Roles {
-    fn stage(&self, action: &Action) -> Stage {
-        let gains_members = |acl| role_of(acl).is_some_and(|it| self.gaining_members.contains(&it));
-        match action {
-            Action::AddAcl(acl) if is_denial(acl) => Stage::AddDenial,
-            Action::AddAcl(_) => Stage::AddAllow,
-            Action::RemoveAcl(acl) if is_denial(acl) => Stage::RemoveDenial,
-            Action::RemoveAcl(acl) if administers(acl) => Stage::RemoveAdministration,
-            Action::RemoveAcl(acl) if gains_members(acl) => Stage::ShrinkEarly,
-            Action::RemoveAcl(_) => Stage::RemoveAllow,
-            Action::ChangeRole { name, change } => self.stage_of_role(name, change),
-            _ => Stage::Others,
-        }
-    }
-
-    fn stage_of_role(&self, name: &str, change: &RoleChange) -> Stage {
-        let is_denying = self.denying.contains(name);
-        match change {
-            RoleChange::Create { .. } => Stage::Others,
-            RoleChange::Add(_) | RoleChange::Replace(_) if is_denying => Stage::JoinDenyingRole,
-            RoleChange::Add(_) | RoleChange::Replace(_) => Stage::JoinRole,
-            RoleChange::Delete => Stage::DeleteRole,
-            _ if self.administering.contains(name) => Stage::LeaveAdministeringRole,
-            _ if self.gaining_allows.contains(name) => Stage::ShrinkEarly,
-            _ if is_denying => Stage::LeaveDenyingRole,
-            _ => Stage::LeaveRole,
-        }
+fn stage_of_addition(acl: &AclBinding, role: RoleFacts) -> Stage {
+    if is_denial(acl) {
+        Stage::AddDenial
+    } else if role.loses_members && !role.administered {
+        Stage::AddAllowOfShrunkRole
+    } else if administers(acl) {
+        Stage::AddDenial
+    } else {
+        Stage::AddAllow
     }
 }
 
-fn role_of(acl: &AclBinding) -> Option<String> {
-    acl.entry.principal.strip_prefix("Role:").map(str::to_owned)
+fn stage_of_role(change: &RoleChange, role: RoleFacts) -> Stage {
+    match change {
+        RoleChange::Create { .. } => Stage::Others,
+        RoleChange::Add(_) | RoleChange::Replace(_) => match role {
+            RoleFacts { will_administer: true, .. } => Stage::JoinAdministeringRole,
+            RoleFacts { administered: true, .. } => Stage::JoinDemotedRole,
+            RoleFacts { denies: true, .. } => Stage::JoinDenyingRole,
+            RoleFacts { loses_allows: true, .. } => Stage::JoinRoleWithFewerAllows,
+            _ => Stage::JoinRole,
+        },
+        RoleChange::Remove(_) if role.administered => Stage::LeaveAdministeringRole,
+        RoleChange::Remove(_) if role.denies && !role.gains_allows => Stage::LeaveDenyingRole,
+        RoleChange::Remove(_) => Stage::LeaveRole,
+        RoleChange::Delete if role.administered => Stage::DeleteAdministeringRole,
+        RoleChange::Delete => Stage::DeleteRole,
+    }
+}
+
+fn role_of(acl: &AclBinding) -> Option<&str> {
+    acl.entry.principal.strip_prefix("Role:")
 }
 
 fn is_denial(acl: &AclBinding) -> bool {

@@ -21,8 +21,9 @@ impl Changes {
                 has.and_then(|has| has.deleted_users.intersection(&wanted.users).next())
             {
                 let cause = format!(
-                    "the user {user:?} was deleted while it was a member of {name}; take it out of \
-                     the file, or give the role to the new user of that name with \"ottla roles add\""
+                    "the user {user:?} was deleted while it was a member of {name}; take it out \
+                     of the file, or give the role to the new user of that name with \
+                     \"ottla roles add\""
                 );
                 self.mistakes.push(Mistake::new(*line, cause));
             }
