@@ -85,6 +85,7 @@ impl Changes {
         changes.add_to_roles(file, cluster);
         changes.acls(file, cluster);
         changes.remove_from_roles(file, cluster);
+        changes.mistakes.extend(order::mistakes(&changes.list));
         order::sort(&mut changes.list, cluster);
         changes
     }

@@ -241,13 +241,32 @@ fn nobody_holds_a_right_in_between_and_the_right_to_change_acls_ends_last() {
         format!("roles: {{former: [me], next: [], unused: []}}\n{}", alter("Role:former"));
     let file = format!("roles: {{former: [me, guest], next: [me]}}\n{}", alter("Role:next"));
     let expected = [
-        "change role \"next\" + member: User:me",
         "create ACL: Allow Role:next to Alter Cluster \"kafka-cluster\" from *",
+        "change role \"next\" + member: User:me",
         "remove role \"unused\"",
         "remove ACL: Allow Role:former to Alter Cluster \"kafka-cluster\" from *",
         "change role \"former\" + member: User:guest",
     ];
     assert_eq!(diff(&file, &cluster, true).0, expected);
+}
+
+#[test]
+fn a_file_cannot_shut_out_a_user_to_whom_both_states_give_the_cluster() {
+    let acl = "acls: [{user: 'Role:ops', operations: Alter, cluster: true}]";
+    let file = format!("roles: {{ops: [me]}}\n{acl}");
+    let cluster = "roles: {ops: [dave]}\nacls: []";
+    let expected = [
+        "change role \"ops\" + member: User:me",
+        "change role \"ops\" - member: User:dave",
+        "create ACL: Allow Role:ops to Alter Cluster \"kafka-cluster\" from *",
+    ];
+    assert_eq!(diff(&file, cluster, true).0, expected);
+
+    let denying = file.replace("true", "true, deny: true");
+    for (file, cluster) in [(denying.as_str(), cluster), (cluster, denying.as_str())] {
+        let mistakes = diff(file, cluster, true).1.mistakes;
+        assert!(mistakes.len() == 1 && mistakes[0].cause.contains("shut you out"), "{mistakes:?}");
+    }
 }
 
 #[test]
