@@ -31,6 +31,8 @@ pub(super) struct Followed {
     pub topics: BTreeSet<Arc<str>>,
     /// Whether it has members at the source, and shows no offset there. It may read any topic.
     pub may_read_any: bool,
+    /// Whether members at the source may have committed offsets that are not dealt with yet.
+    pub may_have_committed: bool,
     /// The source's offsets that have been dealt with.
     pub offsets: BTreeMap<TopicPartition, i64>,
     /// The first that was found.

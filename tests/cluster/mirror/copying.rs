@@ -14,13 +14,20 @@ use ottla_protocol::compression::Compression;
 use ottla_protocol::messages::join_group::JoinGroupRequest;
 use ottla_protocol::messages::join_group::request::JoinGroupRequestProtocol;
 use ottla_protocol::messages::leave_group::LeaveGroupRequest;
+use ottla_protocol::messages::offset_commit::OffsetCommitRequest;
+use ottla_protocol::messages::offset_commit::request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
 use ottla_protocol::messages::offset_for_leader_epoch::OffsetForLeaderEpochRequest;
 use ottla_protocol::messages::offset_for_leader_epoch::request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 use ottla_protocol::messages::streams_group_heartbeat::StreamsGroupHeartbeatRequest;
+use ottla_protocol::messages::sync_group::SyncGroupRequest;
 
-use super::pair::{GROUP, LINK, Side, TOPIC, pair, partition, pause, resume, retry, send, until};
+use super::pair::{
+    GROUP, LIMITS, LINK, Side, TOPIC, pair, partition, pause, promote, resume, retry, send, until,
+};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn batches_keep_their_bytes_while_brokers_fail_on_both_sides() {
@@ -230,6 +237,48 @@ async fn a_group_moves_with_its_offsets_once_its_members_have_left_the_source() 
     source.commit(9).await;
     until(true, async || mirror.status().await.groups.iter().any(|it| it.has_members_here)).await;
     assert_eq!(mirror.committed().await, Some(3));
+    mirror.stop().await;
+    source.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_first_commit_just_before_leaving_the_source_follows_into_a_promoted_topic() {
+    let (source, mirror) = pair(1, 1).await;
+    source.write(0, 0..10).await;
+    assert_eq!((source.committed().await, mirror.committed().await), (None, None));
+    let there = source.admin.cluster().any_connection().await.unwrap();
+    let (group_id, member_id) = (|| GROUP.into(), join(&there).await.1);
+    let member_id = || member_id.as_str().into();
+    let sync = SyncGroupRequest {
+        group_id: group_id(),
+        member_id: member_id(),
+        generation_id: 1,
+        ..Default::default()
+    };
+    assert_eq!(there.dispatch(2, &sync).await.unwrap().await.unwrap().error_code, 0);
+    until(true, async || mirror.status().await.groups.iter().any(|it| it.has_members_at_source))
+        .await;
+    mirror.change(promote(LIMITS)).await;
+
+    let partitions =
+        vec![OffsetCommitRequestPartition { committed_offset: 7, ..Default::default() }];
+    let commit = OffsetCommitRequest {
+        group_id: group_id(),
+        member_id: member_id(),
+        generation_id_or_member_epoch: 1,
+        topics: vec![OffsetCommitRequestTopic {
+            name: TOPIC.into(),
+            partitions,
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+    there.dispatch(7, &commit).await.unwrap().await.unwrap();
+    let leave =
+        LeaveGroupRequest { group_id: group_id(), member_id: member_id(), ..Default::default() };
+    there.dispatch(2, &leave).await.unwrap().await.unwrap();
+    assert_eq!(source.committed().await, Some(7));
+    until(Some(7), async || mirror.committed().await).await;
     mirror.stop().await;
     source.stop().await;
 }

@@ -89,7 +89,8 @@ def wait_difference(fetch: Fetch, answered: list[bool], answer: dict[int, Fetche
 
     if any(fetched.error != "NONE" for fetched in answer.values()):
         case = "with an error"
-    elif fetch.read_committed and any(fetch.offsets[index] > each.last_stable_offset for index, each in answer.items()):
+    elif answered[0] and fetch.read_committed and any(fetch.offsets[at] > each.last_stable_offset for at, each in answer.items()):
+        # Only Kafka answers for this reason. An answer of Ottla needs one of those below.
         case = "from above the last stable offset"
     elif any(has_more(partition, fetched) for partition, fetched in answer.items()):
         case = "with more records than one response takes"

@@ -145,7 +145,8 @@ impl Mirrors {
                 }
                 reply.links = self.reports(name.as_deref());
                 for report in reply.links.iter_mut().filter(|_| is_late) {
-                    let late = Aspect::Link.pending("the source has not answered in time");
+                    let text = "the comparison takes too long: the source or this cluster is slow";
+                    let late = Aspect::Link.pending(text);
                     report.mismatches.get_or_insert_default().push(late);
                 }
             }

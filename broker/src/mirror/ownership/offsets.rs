@@ -28,6 +28,7 @@ pub(in crate::mirror) struct OffsetFacts {
     pub at_source: Option<i64>,
     /// The source's offset in the last round, if this broker remembers one.
     pub last: Option<i64>,
+    /// Now, or when the source's offset was not known yet.
     pub has_members_at_source: bool,
     pub held: Option<Held>,
     /// Whether the two offsets have different texts.

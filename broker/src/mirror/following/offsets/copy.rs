@@ -38,6 +38,8 @@ impl GroupCopy<'_> {
         held: HeldOffsets<'_>,
     ) -> (Followed, Vec<(TopicPartition, CommittedOffset)>) {
         let (group, has_members_at_source) = (self.name, self.group.has_members);
+        // The last member may commit the group's first offset and leave between two rounds.
+        let has_read = has_members_at_source || self.last.is_some_and(|it| it.may_have_committed);
         let mut followed = Followed {
             status: MirroredGroup {
                 name: group.to_owned(),
@@ -45,6 +47,7 @@ impl GroupCopy<'_> {
                 has_members_here,
             },
             may_read_any: has_members_at_source && self.group.offsets.is_empty(),
+            may_have_committed: has_members_at_source,
             mismatch: self.group.unread.clone(),
             ..Followed::default()
         };
@@ -64,6 +67,7 @@ impl GroupCopy<'_> {
             let last = self.last_offset(name);
             let Some(offset) = storable(image, mirror, name, offset) else {
                 followed.offsets.extend(last.map(|last| (name.clone(), last)));
+                followed.may_have_committed |= has_read;
                 if mirror.state.is_copying() && mirror.stop_of(name.partition).is_none() {
                     let text = format!("the offset of group {group:?} in {name} is not copied yet");
                     found = found.or(Some(Aspect::Groups.pending(text)));
@@ -78,7 +82,7 @@ impl GroupCopy<'_> {
             let facts = OffsetFacts {
                 at_source: Some(offset.offset),
                 last,
-                has_members_at_source,
+                has_members_at_source: has_read,
                 held: held.map(|(held, _)| held),
                 has_other_metadata: held.is_some_and(|(_, is_other)| is_other),
                 is_topic_open: mirror.state.is_open(),
