@@ -208,9 +208,9 @@ class Site:
         except subprocess.TimeoutExpired:
             status, self.thread.said = None, "no answer"
         self.note(f"ottla {' '.join(words)}: {'ok' if status == 0 else self.thread.said}")
-        # On slow disks a promotion may not get its comparison in time, and asks. That is a failed attempt, not a misuse.
-        is_misuse = status == 2 and "the comparison takes too long" not in self.thread.said
-        if is_misuse or "panicked" in self.thread.said:
+        # During a fault a promotion may be unable to compare the clusters, and asks. That is a failed attempt, not a misuse.
+        has_doubts = words[:2] == ["mirror", "promote"] and "cannot ask for confirmation" in self.thread.said
+        if (status == 2 and not has_doubts) or "panicked" in self.thread.said:
             raise Failed(f"`ottla {' '.join(words)}` says: {self.thread.said}")
         # That command also answers when it has found a problem, as it does during most faults.
         has_answered = status == 0 or (status == 1 and words[:2] == ["bucket", "status"])

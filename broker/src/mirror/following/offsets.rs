@@ -109,7 +109,8 @@ async fn round(link: &Link, before: Round, started_at: Instant) -> Round {
     let (results, mut followed) = (store(copies, &gone).await, BTreeMap::new());
     for (name, stored) in at_source.keys().zip(results) {
         match stored {
-            Ok(group) if !group.uses_link() && group.mismatch.is_none() => {}
+            Ok(group)
+                if !group.uses_link() && !group.may_have_committed && group.mismatch.is_none() => {}
             Ok(group) => drop(followed.insert(name.clone(), Arc::new(group))),
             Err(code) => failure = Some(OffsetsError::NotStored { group: name.clone(), code }),
         }

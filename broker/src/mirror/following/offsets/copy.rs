@@ -54,6 +54,10 @@ impl GroupCopy<'_> {
         if let Some(last) = self.last.filter(|_| self.group.unread.is_some()) {
             // What is not known now may still be true.
             (followed.topics, followed.offsets) = (last.topics.clone(), last.offsets.clone());
+            followed.may_have_committed = has_read;
+        } else if let Some(last) = self.last.filter(|_| has_members_at_source) {
+            // An offset that is hidden for a moment must not pass for a new commit afterwards.
+            followed.offsets = last.offsets.clone();
         }
         let (mut due, mut found) = (Vec::new(), None);
         for (name, offset) in &self.group.offsets {
@@ -67,7 +71,7 @@ impl GroupCopy<'_> {
             let last = self.last_offset(name);
             let Some(offset) = storable(image, mirror, name, offset) else {
                 followed.offsets.extend(last.map(|last| (name.clone(), last)));
-                followed.may_have_committed |= has_read;
+                followed.may_have_committed |= has_read && mirror.stop_of(name.partition).is_none();
                 if mirror.state.is_copying() && mirror.stop_of(name.partition).is_none() {
                     let text = format!("the offset of group {group:?} in {name} is not copied yet");
                     found = found.or(Some(Aspect::Groups.pending(text)));
