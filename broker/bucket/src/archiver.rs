@@ -260,7 +260,7 @@ impl Archiver {
         Ok(has_more)
     }
 
-    /// Whether the whole log is to be uploaded again, to replace what the bucket has.
+    /// Whether the whole log needs a new upload, which replaces the bucket's copy.
     fn is_rewrite(
         &self,
         opened: &Opened,

@@ -118,7 +118,10 @@ async fn round(link: &Link, before: Round, started_at: Instant) -> Round {
     if failure.is_some() {
         // What is not known now may still be true.
         for (name, group) in before.groups.iter().filter(|(name, _)| is_wanted(name)) {
-            followed.entry(name.clone()).or_insert_with(|| Arc::clone(group));
+            let now = followed.entry(name.clone()).or_insert_with(|| Arc::clone(group));
+            if group.uses_link() && !now.uses_link() && now.mismatch.is_none() {
+                *now = Arc::clone(group);
+            }
         }
     } else if !value.is_paused {
         clamping::to_cuts(link, &shards, &at_source).await;
