@@ -27,7 +27,7 @@ pub(super) struct Round {
 #[derive(Default)]
 pub(super) struct Followed {
     pub status: MirroredGroup,
-    /// The link's topics in which the group has offsets at the source.
+    /// The link's topics in which the group has offsets at the source, also withheld ones.
     pub topics: BTreeSet<Arc<str>>,
     /// Whether it has members at the source, and shows no offset there. It may read any topic.
     pub may_read_any: bool,

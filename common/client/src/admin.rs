@@ -39,7 +39,7 @@ pub use configs::{
 };
 pub use connect_groups::{ConnectJob, ConnectWorker};
 pub use group_coordinator::{
-    CommittedOffset, GroupCoordinator, GroupSummary, ListedGroup, ShareOffset,
+    CommittedOffset, FetchedOffsets, GroupCoordinator, GroupSummary, ListedGroup, ShareOffset,
 };
 pub use group_description::{
     GroupDescription, GroupMember, MemberTasks, StreamsMember, Subtopology, TaskIds, Topology,

@@ -1,6 +1,9 @@
 //! Records, topics, configs and offsets follow the source.
 
+use std::collections::BTreeMap;
+
 use ottla_client::admin::{ConfigChange, ConfigResource, NewPartitions};
+use ottla_client::membership::ConsumerGroupMetadata;
 use ottla_client::producer::ProducerOptions;
 use ottla_common::http::Method;
 use ottla_common::http_client::HttpClient;
@@ -8,6 +11,7 @@ use ottla_common::kafka_client::{ClientOptions, Connection};
 use ottla_common::mirror::requests::{LinkChange, MirrorRequest};
 use ottla_common::mirror::{LinkSettings, NameFilter};
 use ottla_common::tls::ConnectorOptions;
+use ottla_common::types::TopicPartition;
 use ottla_operations::configs;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::compression::Compression;
@@ -281,6 +285,42 @@ async fn a_first_commit_just_before_leaving_the_source_follows_into_a_promoted_t
     until(Some(7), async || mirror.committed().await).await;
     mirror.stop().await;
     source.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_group_stays_at_the_source_while_a_transaction_withholds_its_mirrored_offsets() {
+    for has_member in [true, false] {
+        let (source, mirror) = (Side::start(1).await, Side::start(1).await);
+        source.create(TOPIC, 1, &[]).await;
+        source.create("other", 1, &[]).await;
+        source.commit(5).await;
+        let other = BTreeMap::from([(TopicPartition::new("other", 0), 1)]);
+        source.admin.set_group_offsets(GROUP, &other).await.unwrap().remove(0).1.unwrap();
+        let shop = source.begin("shop").await;
+        let next = BTreeMap::from([(partition(0), 8)]);
+        shop.send_offsets(&ConsumerGroupMetadata::new(GROUP), &next).await.unwrap();
+        if has_member {
+            let there = source.admin.cluster().any_connection().await.unwrap();
+            assert_eq!(join(&there).await.0, ErrorCode::None);
+        }
+        let topics = NameFilter { include: vec![TOPIC.to_owned()], ..NameFilter::default() };
+        mirror.link(LinkSettings { topics, ..source.settings() }).await;
+        mirror.until_copied(&source, TOPIC).await;
+
+        assert_eq!(mirror.committed().await, None);
+        until(true, async || {
+            let link = retry(async || mirror.admin.check_mirror(LINK).await).await.remove(0);
+            let mut found = link.mismatches.into_iter().flatten();
+            found.any(|mismatch| mismatch.reason.contains("in orders-0 is not copied yet"))
+        })
+        .await;
+        let here = mirror.admin.cluster().any_connection().await.unwrap();
+        assert_eq!(join(&here).await.0, ErrorCode::CoordinatorLoadInProgress);
+        shop.commit_transaction().await.unwrap();
+        until(Some(8), async || mirror.committed().await).await;
+        mirror.stop().await;
+        source.stop().await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,8 +1,10 @@
 //! Reads the groups that one broker of a source coordinates, with their offsets.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_client::admin::{CommittedOffset, GroupCoordinator, ListedGroup, ShareOffset};
+use ottla_client::admin::{
+    CommittedOffset, FetchedOffsets, GroupCoordinator, ListedGroup, ShareOffset,
+};
 use ottla_common::kafka_client::ClientError;
 use ottla_common::mirror::comparison::{Aspect, Mismatch};
 use ottla_common::types::{BrokerId, TopicPartition};
@@ -19,9 +21,10 @@ pub(in crate::mirror) type GroupOffsets = BTreeMap<TopicPartition, CommittedOffs
 pub(in crate::mirror) struct SourceGroup {
     pub has_members: bool,
     pub is_share_group: bool,
-    /// Without those that an open transaction may change. Of a share group: its start offsets, with
-    /// -1 where it has not fetched yet.
+    /// Of a share group: its start offsets, with -1 where it has not fetched yet.
     pub offsets: GroupOffsets,
+    /// The partitions that `offsets` lacks, since an open transaction may change them.
+    pub unstable: BTreeSet<TopicPartition>,
     /// Why its offsets are not known.
     pub unread: Option<Mismatch>,
 }
@@ -33,7 +36,7 @@ impl SourceGroup {
     pub(in crate::mirror) fn take(
         &mut self,
         name: &str,
-        answer: Result<GroupOffsets, ClientError>,
+        answer: Result<FetchedOffsets, ClientError>,
     ) -> Result<(), ClientError> {
         match answer.as_ref().err().and_then(ClientError::code) {
             Some(ErrorCode::GroupIdNotFound) => {}
@@ -46,13 +49,13 @@ impl SourceGroup {
             }
             // Share groups may be switched off at the source, which must not hold up the others.
             _ if self.is_share_group => match answer {
-                Ok(offsets) => self.offsets = offsets,
+                Ok(offsets) => self.offsets = offsets.committed,
                 Err(error) => {
                     let text = format!("cannot read the offsets of share group {name:?}: {error}");
                     self.unread = Some(Aspect::Groups.pending(text).of(name));
                 }
             },
-            _ => self.offsets = answer?,
+            _ => FetchedOffsets { committed: self.offsets, unstable: self.unstable } = answer?,
         }
         Ok(())
     }
@@ -98,15 +101,16 @@ impl Source {
     pub(in crate::mirror) async fn last_offsets(
         &self,
         group: &str,
-    ) -> Result<GroupOffsets, ClientError> {
-        self.groups.group_offsets(group).await
+    ) -> Result<FetchedOffsets, ClientError> {
+        let committed = self.groups.group_offsets(group).await?;
+        Ok(FetchedOffsets { committed, ..FetchedOffsets::default() })
     }
 }
 
 async fn offsets(
     coordinator: &GroupCoordinator,
     groups: &[ListedGroup],
-) -> Result<BTreeMap<String, Result<GroupOffsets, ClientError>>, ClientError> {
+) -> Result<BTreeMap<String, Result<FetchedOffsets, ClientError>>, ClientError> {
     let (mut shares, mut others, mut answers) = (Vec::new(), Vec::new(), BTreeMap::new());
     for group in groups {
         let ids = if group.kind == "share" { &mut shares } else { &mut others };
@@ -130,16 +134,16 @@ async fn offsets(
 
 fn start_offsets(
     partitions: Vec<(TopicPartition, Result<ShareOffset, ClientError>)>,
-) -> Result<GroupOffsets, ClientError> {
-    let mut offsets = GroupOffsets::new();
+) -> Result<FetchedOffsets, ClientError> {
+    let mut committed = GroupOffsets::new();
     for (name, answer) in partitions {
         let offset = match answer {
             // The topic was deleted in the meantime.
             Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => continue,
             answer => answer?.start.unwrap_or(-1),
         };
-        offsets
+        committed
             .insert(name, CommittedOffset { offset, leader_epoch: None, metadata: String::new() });
     }
-    Ok(offsets)
+    Ok(FetchedOffsets { committed, ..FetchedOffsets::default() })
 }

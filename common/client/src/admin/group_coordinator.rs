@@ -3,11 +3,12 @@
 //!
 //! Nothing here is retried: a group that has moved gets an error, and the next listing finds it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ottla_common::kafka_client::{ClientError, Connection};
 use ottla_common::types::{BrokerId, TopicPartition};
+use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::consumer_group_describe::ConsumerGroupDescribeRequest;
 use ottla_protocol::messages::describe_groups::DescribeGroupsRequest;
 use ottla_protocol::messages::describe_share_group_offsets::DescribeShareGroupOffsetsRequest;
@@ -52,6 +53,14 @@ pub struct CommittedOffset {
     pub metadata: String,
 }
 
+/// A group's offsets in all topics.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct FetchedOffsets {
+    pub committed: BTreeMap<TopicPartition, CommittedOffset>,
+    /// The partitions whose offsets are withheld, since an open transaction may change them.
+    pub unstable: BTreeSet<TopicPartition>,
+}
+
 /// The progress of a share group in a partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ShareOffset {
@@ -67,17 +76,20 @@ pub struct ShareOffset {
 /// same fields in two types, for versions with one group and with several.
 macro_rules! committed_offsets {
     ($id:expr, $answer:expr) => {{
-        let mut offsets = BTreeMap::new();
+        let mut offsets = FetchedOffsets::default();
         for topic in &$answer.topics {
             let name: Arc<str> = topic.name.as_str().into();
-            for at in topic.partitions.iter().filter(|at| at.error_code == 0) {
-                let (offset, epoch) = (at.committed_offset, at.committed_leader_epoch);
+            for at in &topic.partitions {
+                let partition = TopicPartition::new(Arc::clone(&name), at.partition_index);
                 // -1 stands for no offset, and for no epoch.
-                if offset >= 0 {
+                let (offset, epoch) = (at.committed_offset, at.committed_leader_epoch);
+                if ErrorCode::from_code(at.error_code) == ErrorCode::UnstableOffsetCommit {
+                    offsets.unstable.insert(partition);
+                } else if at.error_code == 0 && offset >= 0 {
                     let leader_epoch = (epoch >= 0).then_some(epoch);
                     let metadata = at.metadata.as_deref().unwrap_or_default().to_owned();
-                    let partition = TopicPartition::new(Arc::clone(&name), at.partition_index);
-                    offsets.insert(partition, CommittedOffset { offset, leader_epoch, metadata });
+                    let committed = CommittedOffset { offset, leader_epoch, metadata };
+                    offsets.committed.insert(partition, committed);
                 }
             }
         }
@@ -151,13 +163,13 @@ impl GroupCoordinator {
         Ok(results)
     }
 
-    /// The committed offsets of groups in all topics. `require_stable` leaves out those that an
+    /// The committed offsets of groups in all topics. `require_stable` withholds those that an
     /// open transaction may change, if the broker can tell (from Kafka 2.5 on).
     pub async fn offsets(
         &self,
         groups: &[&str],
         require_stable: bool,
-    ) -> Result<Results<String, BTreeMap<TopicPartition, CommittedOffset>>, ClientError> {
+    ) -> Result<Results<String, FetchedOffsets>, ClientError> {
         let version = self.connection.version_of::<OffsetFetchRequest>(TOPIC_NAMES_UNTIL)?;
         let require_stable = require_stable && version >= STABLE_FROM;
         let mut request = OffsetFetchRequest { require_stable, ..Default::default() };

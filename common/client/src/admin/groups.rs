@@ -87,7 +87,7 @@ impl Admin {
         self.with_coordinator(group, |connection, broker| async move {
             let mut answers =
                 GroupCoordinator { connection, broker }.offsets(&[group], false).await?;
-            answers.pop().map_or_else(|| Ok(BTreeMap::new()), |(_, offsets)| offsets)
+            answers.pop().map_or_else(|| Ok(BTreeMap::new()), |(_, offsets)| Ok(offsets?.committed))
         })
         .await
     }

@@ -72,7 +72,8 @@ async fn of_broker(
         let ids: Vec<&str> = batch.iter().map(|group| group.id.as_str()).collect();
         for (id, offsets) in coordinator.offsets(&ids, false).await? {
             if let (Some(group), Ok(offsets)) = (find(&mut groups, &id), offsets) {
-                let positions = offsets.into_iter().map(|(name, at)| position(name, at.offset));
+                let positions =
+                    offsets.committed.into_iter().map(|(name, at)| position(name, at.offset));
                 group.positions = positions.collect();
             }
         }

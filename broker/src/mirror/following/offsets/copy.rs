@@ -3,7 +3,7 @@
 use ottla_client::admin::CommittedOffset;
 use ottla_common::cluster_tree::MirroredTopic;
 use ottla_common::mirror::MirrorState;
-use ottla_common::mirror::comparison::Aspect;
+use ottla_common::mirror::comparison::{Aspect, Mismatch};
 use ottla_common::mirror::status::MirroredGroup;
 use ottla_common::types::TopicPartition;
 use ottla_metadata::image::MetadataImage;
@@ -30,6 +30,27 @@ impl GroupCopy<'_> {
         self.last?.offsets.get(name).copied()
     }
 
+    /// The partition's topic, if its offsets follow the source's. Those of a promoted one do, since
+    /// consumers may still be finishing at the source.
+    fn followed_topic<'a>(
+        &self,
+        image: &'a MetadataImage,
+        name: &TopicPartition,
+    ) -> Option<&'a MirroredTopic> {
+        let mirror =
+            image.mirrors.topic(&name.topic).filter(|mirror| *mirror.link == *self.link.name)?;
+        (!mirror.is_copied_back && mirror.state != MirrorState::FailedOver).then_some(mirror)
+    }
+
+    /// Reports an offset that is missing here, unless its partition is no longer copied.
+    fn not_copied(&self, name: &TopicPartition, mirror: &MirroredTopic) -> Option<Mismatch> {
+        let is_copied = mirror.state.is_copying() && mirror.stop_of(name.partition).is_none();
+        is_copied.then(|| {
+            let text = format!("the offset of group {:?} in {name} is not copied yet", self.name);
+            Aspect::Groups.pending(text)
+        })
+    }
+
     /// Returns the group's state once the offsets beside it are stored.
     pub(super) fn compare(
         &self,
@@ -37,7 +58,11 @@ impl GroupCopy<'_> {
         has_members_here: bool,
         held: HeldOffsets<'_>,
     ) -> (Followed, Vec<(TopicPartition, CommittedOffset)>) {
-        let (group, has_members_at_source) = (self.name, self.group.has_members);
+        let group = self.name;
+        let with_topic = |name| Some((name, self.followed_topic(image, name)?));
+        let unstable: Vec<_> = self.group.unstable.iter().filter_map(with_topic).collect();
+        // A group with an open transaction has not left the source.
+        let has_members_at_source = self.group.has_members || !unstable.is_empty();
         // The last member may commit the group's first offset and leave between two rounds.
         let has_read = has_members_at_source || self.last.is_some_and(|it| it.may_have_committed);
         let mut followed = Followed {
@@ -46,7 +71,8 @@ impl GroupCopy<'_> {
                 has_members_at_source,
                 has_members_here,
             },
-            may_read_any: has_members_at_source && self.group.offsets.is_empty(),
+            topics: unstable.iter().map(|(name, _)| name.topic.clone()).collect(),
+            may_read_any: self.group.has_members && self.group.offsets.is_empty(),
             may_have_committed: has_members_at_source,
             mismatch: self.group.unread.clone(),
             ..Followed::default()
@@ -59,23 +85,19 @@ impl GroupCopy<'_> {
             // An offset that is hidden for a moment must not pass for a new commit afterwards.
             followed.offsets = last.offsets.clone();
         }
-        let (mut due, mut found) = (Vec::new(), None);
+        let mut due = Vec::new();
+        let mut found = unstable
+            .into_iter()
+            .filter(|(name, mirror)| !has_members_here && held(name, mirror, "").is_none())
+            .find_map(|(name, mirror)| self.not_copied(name, mirror));
         for (name, offset) in &self.group.offsets {
-            let mirror = image.mirrors.topic(&name.topic).filter(|it| *it.link == *self.link.name);
-            let Some(mirror) = mirror.filter(|it| !it.is_copied_back) else { continue };
-            // Consumers may still be finishing at the source after a promotion.
-            if mirror.state == MirrorState::FailedOver {
-                continue;
-            }
+            let Some(mirror) = self.followed_topic(image, name) else { continue };
             followed.topics.insert(name.topic.clone());
             let last = self.last_offset(name);
             let Some(offset) = storable(image, mirror, name, offset) else {
                 followed.offsets.extend(last.map(|last| (name.clone(), last)));
                 followed.may_have_committed |= has_read && mirror.stop_of(name.partition).is_none();
-                if mirror.state.is_copying() && mirror.stop_of(name.partition).is_none() {
-                    let text = format!("the offset of group {group:?} in {name} is not copied yet");
-                    found = found.or(Some(Aspect::Groups.pending(text)));
-                }
+                found = found.or_else(|| self.not_copied(name, mirror));
                 continue;
             };
             followed.offsets.insert(name.clone(), offset.offset);

@@ -62,10 +62,12 @@ pub(super) fn group_at_source(evidence: &Evidence) -> Option<Finding> {
         groups.any(|it| it.name == *group && it.has_members_at_source && !it.has_members_here)
     })?;
     let sentence = format!(
-        "Group {group} still has members at the source of mirror {}, so none can join it here.",
+        "Group {group} still has members or an open transaction at the source of mirror {}, so no \
+         member can join it here.",
         link.name
     );
-    let next_step = "Stop its members at the source. Those here then continue at their offsets.";
+    let next_step = "Stop its members at the source, and wait until their transactions have ended \
+                     or timed out. Those here then continue at their offsets.";
     let finding = Finding::of(Cause::Mirror, sentence);
     Some(finding.advise(next_step, command("mirror status {}", &[&link.name])))
 }
