@@ -16,6 +16,7 @@ if [ "${1:-}" != inside ]; then
         "$(dirname "$0")/../../deploy/package" --binaries "$binaries" --revision $revision --out "$work/packages" >/dev/null
     done
     cp "$0" "$work/packages/test.sh"
+    (cd "$(dirname "$0")/../.." && cp -r --parents tests/manual/pages.py tests/harness/servers "$work/packages")
     mkdir "$work/layers"
     cd "$work"
     unshare --mount --pid --fork --kill-child --net bash -ec '
@@ -59,6 +60,7 @@ produce() { echo "$1" | admin produce greetings --quiet; }
 holds() { [ "$(admin consume greetings --from-beginning --exit-at-end | paste -sd' ')" = "$1" ]; }
 fails() { ! "$@" >/dev/null 2>&1; }
 install_revision() { dpkg --install /packages/ottla_*-"$1"_*.deb >>/run/dpkg.log; }
+follows_tutorial() { /packages/tests/manual/pages.py /usr/bin /usr/share/doc/ottla/docs/start/tutorial.md >/run/tutorial.log; }
 units_are_valid() { ! command -v systemd-analyze >/dev/null || systemd-analyze verify --man=no /usr/lib/systemd/system/ottla-*; }
 
 cd /
@@ -66,6 +68,7 @@ check "the package installs" install_revision 1
 check "systemd accepts the units" units_are_valid
 check "the package has manual pages" grep -q man1/ottla-topics-create.1.gz /var/lib/dpkg/info/ottla.list
 check "the package has completions" test -s /usr/share/bash-completion/completions/ottla
+check "the package's programs run its tutorial" follows_tutorial
 check "the servers start" start
 check "a topic is created" admin topics create greetings
 check "a record is produced" produce one

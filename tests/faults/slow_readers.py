@@ -1,7 +1,7 @@
 #!/usr/bin/env -S sh -c 'exec "${0%/*}/../harness/python" "$0" "$@"'
 """Checks that clients with many large requests that read one byte a second cannot bring down a broker.
 
-usage: slow_readers.py BINARIES [--connections N] [--topics N] [--cap-mib MIB] [--port PORT]
+usage: slow_readers.py BINARIES [--connections N] [--topics N] [--cap-mib MIB]
 
 BINARIES holds `ottla-broker` and `ottla-coordinator`. Each connection asks for the metadata of all topics 200
 times. The broker must survive, close these connections, and meanwhile answer a client that reads normally. As
@@ -19,6 +19,7 @@ import tempfile
 import time
 
 from servers.local import Servers
+from servers.ports import free_port
 
 METADATA, CREATE_TOPICS = 3, 19
 TIMEOUT_S = 300
@@ -159,17 +160,15 @@ def main():
     parser.add_argument("--connections", type=int, default=200, metavar="N", help="number of slow readers")
     parser.add_argument("--topics", type=int, default=3000, metavar="N", help="number of topics")
     parser.add_argument("--cap-mib", type=int, default=256, metavar="MIB", help="memory limit of the broker")
-    parser.add_argument("--port", type=int, default=27400,
-                        help="port of the coordinator; the broker uses the next one")
     arguments = parser.parse_args()
     group = ControlGroup(arguments.cap_mib)
     if not group.path:
         print("cannot create a control group: the broker's memory is measured but not limited")
-    address = ("127.0.0.1", arguments.port + 1)
+    address = ("127.0.0.1", free_port())
     with tempfile.TemporaryDirectory(prefix="slow-readers-") as base:
         servers = Servers(arguments.binaries, base)
         try:
-            servers.add_coordinators([arguments.port])
+            servers.add_coordinators([free_port()])
             broker = servers.add_broker(1, address[1], preexec_fn=group.enter)
             servers.start()
             all_closed, grown_mib = trial(arguments, broker.process, address)
