@@ -29,7 +29,7 @@ pub(super) struct Followed {
     pub status: MirroredGroup,
     /// The link's topics in which the group has offsets at the source, also withheld ones.
     pub topics: BTreeSet<Arc<str>>,
-    /// Whether it has members at the source, and shows no offset there. It may read any topic.
+    /// Whether it has members at the source, and no offset there. It may read any topic.
     pub may_read_any: bool,
     /// Whether members at the source may have committed offsets that are not dealt with yet.
     pub may_have_committed: bool,

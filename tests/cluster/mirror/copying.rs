@@ -324,6 +324,28 @@ async fn a_group_stays_at_the_source_while_a_transaction_withholds_its_mirrored_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_transaction_in_a_topic_that_is_not_mirrored_keeps_no_group_at_the_source() {
+    let (source, mirror) = (Side::start(1).await, Side::start(1).await);
+    source.create(TOPIC, 1, &[]).await;
+    source.create("other", 1, &[]).await;
+    source.commit(5).await;
+    let shop = source.begin("shop").await;
+    let next = BTreeMap::from([(partition(0), 8)]);
+    shop.send_offsets(&ConsumerGroupMetadata::new(GROUP), &next).await.unwrap();
+    let there = source.admin.cluster().any_connection().await.unwrap();
+    assert_eq!(join(&there).await.0, ErrorCode::None);
+    let topics = NameFilter { include: vec!["other".to_owned()], ..NameFilter::default() };
+    mirror.link(LinkSettings { topics, ..source.settings() }).await;
+    mirror.until_copied(&source, "other").await;
+
+    assert_eq!(mirror.committed().await, None);
+    let here = mirror.admin.cluster().any_connection().await.unwrap();
+    assert_eq!(join(&here).await.0, ErrorCode::None);
+    mirror.stop().await;
+    source.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_group_without_offsets_is_in_one_cluster_also_during_a_pause() {
     let (source, mirror) = pair(1, 1).await;
     // Both wait until the group has a coordinator.

@@ -72,7 +72,9 @@ impl GroupCopy<'_> {
                 has_members_here,
             },
             topics: unstable.iter().map(|(name, _)| name.topic.clone()).collect(),
-            may_read_any: self.group.has_members && self.group.offsets.is_empty(),
+            may_read_any: self.group.has_members
+                && self.group.offsets.is_empty()
+                && self.group.unstable.is_empty(),
             may_have_committed: has_members_at_source,
             mismatch: self.group.unread.clone(),
             ..Followed::default()
