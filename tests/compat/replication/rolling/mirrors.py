@@ -95,7 +95,9 @@ def prepare(source, target):
 
     target.brokers[2].terminate()
     begin_to_open(target, "sealed", "failover", "sealed", "--yes")
-    begin_to_open(target, "draining", "promote", "draining", "--wait", "1min", "--max-pause", "20s")
+    # Later builds ask first, since a broker is down.
+    consent = ["--yes"] if "--yes" in target.attempt("mirror", "promote", "--help").stdout else []
+    begin_to_open(target, "draining", "promote", "draining", "--wait", "1min", "--max-pause", "20s", *consent)
 
 
 def upgrade(sides, binaries):
