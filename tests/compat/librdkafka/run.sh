@@ -5,11 +5,10 @@
 # Without numbers it runs all tests that need a broker. Those of security run in further passes (see README.md), each test with
 # its own cluster: `acls`, `sasl`, `oidc`, `mutual` and `required`. PASSES names the passes to run (default: `plain` and these).
 # The sources come with the crate rdkafka-sys.
-# Needs cmake, make, a C and a C++ compiler and the headers of zlib, OpenSSL and RapidJSON; apt-get downloads the last if they are
-# missing. Builds once, in $SUITES_DIR (default: target/suites). The pass `oidc` also needs python3 and the headers of libcurl,
-# and fails without. 0098 also needs a JDK (17 or later) with mvn, and is omitted without.
+# Needs cmake, make, python3, a C and a C++ compiler and the headers of zlib and OpenSSL; apt-get gets those of libcurl and RapidJSON
+# if they are missing. Builds once, in $SUITES_DIR (default: target/suites). 0098 also needs a JDK (17 or later) with mvn, and is omitted without.
 # JOBS: the number of parallel tests in `plain` (default: 1). CLUSTERS: the same for the other passes (default: 4).
-# TIMEOUT_MULTIPLIER: for a busy machine (default: 1). Exits with 1 if a test fails that `known.txt` does not list.
+# TIMEOUT_MULTIPLIER: for a busy machine (default: 1).
 set -uo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 . "$here/../../harness/suite.sh"
@@ -19,12 +18,12 @@ work=$SUITES_DIR/librdkafka
 mkdir -p "$work"
 # These use their own mock without being marked as local, or belong to the scenario without automatic topic creation.
 left_out="0139 0150 0107 0111"
+# These set segment.bytes below 1 MiB, which Kafka 4 refuses too.
+left_out+=" 0077 0129"
 # PASS:TEST, the longest first.
 secured=(sasl:0081 acls:0081 oidc:0142 oidc:0126 sasl:0142 sasl:0097 mutual:0097 required:0097 acls:0119 acls:0109 acls:0115 sasl:0135)
 passes=" ${PASSES:-plain acls sasl oidc mutual required} "
-curl=OFF build=$work/build-no-curl
-if cc -E - <<<'#include <curl/curl.h>' >/dev/null 2>&1; then curl=ON build=$work/build-curl; fi
-known=$(grep -oE '^[0-9]{4}' "$here/known.txt" 2>/dev/null)
+build=$work/build-curl
 
 # 0098 skips everything if it is built without RapidJSON.
 rapidjson() {
@@ -56,14 +55,13 @@ patch_tests() { # FOLDER
 
 build() {
     [ -x "$build/tests/test-runner" ] && return 0
+    cc -E - <<<'#include <curl/curl.h>' >/dev/null 2>&1 || debian_packages libcurl4-openssl-dev || return 1
     rapidjson && copy_source || return 1
     cmake -S "$work/source" -B "$build" -DCMAKE_BUILD_TYPE=Debug "-DCMAKE_C_FLAGS_DEBUG=-O0 -fmacro-prefix-map=$work/source/tests/=" \
         "-DCMAKE_CXX_FLAGS_DEBUG=-O0 -fmacro-prefix-map=$work/source/tests/= -I$work/include/usr/include" \
         -DRDKAFKA_BUILD_TESTS=ON -DRDKAFKA_BUILD_EXAMPLES=OFF \
-        -DWITH_SSL=ON -DWITH_CURL=$curl -DWITH_SASL=ON -DWITH_ZSTD=OFF -DENABLE_LZ4_EXT=OFF \
+        -DWITH_SSL=ON -DWITH_CURL=ON -DWITH_SASL=ON -DWITH_ZSTD=OFF -DENABLE_LZ4_EXT=OFF \
         >"$work/build.log" 2>&1 || { tail -20 "$work/build.log"; return 1; }
-    # The sources test it with #ifdef, which is also true for 0.
-    [ $curl = ON ] || patch_with_sed '/WITH_OAUTHBEARER_OIDC/d' "$build/generated/config.h" || return 1
     nice make -C "$build" -j2 test-runner >>"$work/build.log" 2>&1 ||
         { tail -20 "$work/build.log"; return 1; }
 }
@@ -85,6 +83,8 @@ run_entry() { # NUMBER, in the folder of test.conf
     local began=$SECONDS status log=$1-$pass.log limit=$limit
     # 0081 runs everything twice, with a producer and with a consumer.
     [ "$1" != 0081 ] || limit=$((2 * limit))
+    # 0113 has dozens of parts, which sleep between their steps.
+    [ "$1" != 0113 ] || limit=$((5 * limit))
     LD_PRELOAD=${preload:-} TESTS=$1 TEST_KAFKA_VERSION=4.0.0 timeout "$limit" "$runner" -L -E -p1 >"$log" 2>&1
     status=$?
     case $status in
@@ -144,9 +144,7 @@ secure() {
         broker+=(sasl.enabled.mechanisms=SCRAM-SHA-512 connections.max.reauth.ms=10000
             "sasl.scram.initial.users=SCRAM-SHA-512=[name=tester,password=secret]")
         client+=(sasl.mechanism=SCRAM-SHA-512 sasl.username=tester sasl.password=secret) ;;
-    oidc)
-        [ $curl = ON ] || { echo "the headers of libcurl are missing (Debian: libcurl4-openssl-dev)"; return 1; }
-        use_provider || return 1 ;;
+    oidc) use_provider || return 1 ;;
     mutual | required)
         protocol=SSL
         export SSL_client_auth=${pass/mutual/requested}
@@ -232,11 +230,11 @@ wanted=$(if [ $# -gt 0 ]; then printf '%s\n' "$@"; else entries "$source"; fi)
 if [[ $passes = *" plain "* ]] && tests=$(grep -vF "$(printf '%s\n' "${secured[@]#*:}")" <<<"$wanted"); then
     pass=plain
     start_cluster || exit 1
-    xargs -P "${JOBS:-1}" -I{} bash -c 'run_entry {}' <<<"$tests" | tee -a table
+    # The longest begins first.
+    { grep -x 0113 <<<"$tests"; grep -vx 0113 <<<"$tests"; } | xargs -P "${JOBS:-1}" -I{} bash -c 'run_entry {}' | tee -a table
     stop_cluster
 fi
 run_all_secured | tee -a table
 passed=$(grep -c ' s passed' table)
-bad=$(grep ' s failed' table | cut -c1-4 | grep -vxF "${known:-none}")
 echo "librdkafka: $passed passed, $(grep -c ' s failed' table) failed, $(grep -c ' s empty' table) empty (everything skipped) of $(wc -l <table)"
-[ -z "$bad" ]
+! grep -q ' s failed' table
