@@ -124,7 +124,8 @@ pub struct Raft {
     memberships: Memberships,
     persistence: Persistence,
     sync_time: SyncTime,
-    /// Measured while it leads, and kept for its next term. It follows the others' disks too.
+    /// Measured at its election and while it leads, and kept for its next term. It follows the
+    /// others' disks too.
     commit_time: SyncTime,
     /// The log matches that of this term's leader up to this index.
     verified: u64,

@@ -34,6 +34,8 @@ pub(crate) struct ElectionTimer {
     supported_term: u64,
     /// Until then it votes for no candidate, because the leader's lease relies on it.
     pub votes_from_ms: u64,
+    /// When it last asked for votes.
+    campaigned_ms: u64,
     /// The newest round of heartbeats from this term's leader.
     pub heard_round: u64,
 }
@@ -165,6 +167,7 @@ impl Raft {
         self.become_follower(self.hard.term + 1);
         self.hard.vote = Some(self.config.member_id);
         self.candidacy = Some(Votes::new());
+        self.election_timer.campaigned_ms = self.now_ms;
         self.reset_election_timer();
         let LogPosition { index: last_index, term: last_term } = self.log.last_position();
         let kind = MessageKind::Vote { last_index, last_term, transfer_round };
@@ -298,6 +301,9 @@ impl Raft {
 
     fn become_leader(&mut self) {
         self.end_campaign();
+        // A leader that pauses before each first commit has no other measure of the voters' disks.
+        let election_ms = self.now_ms - self.election_timer.campaigned_ms;
+        self.commit_time.observe(election_ms / ELECTION_SYNCS, self.now_ms);
         // Later pre-votes need only a majority, not the responses of all voters.
         self.startup.end();
         self.leader_id = Some(self.config.member_id);
