@@ -299,11 +299,19 @@ impl Raft {
         }
     }
 
+    /// Estimates the voters' syncs from a won election, which took two of theirs and two of this
+    /// member's. A leader that pauses before each first commit has no other measure of them.
+    fn time_voters_disks(&mut self) {
+        let election_ms = self.now_ms - self.election_timer.campaigned_ms;
+        let sync_ms = (election_ms / 2).saturating_sub(self.sync_time.ms(self.now_ms));
+        if sync_ms > self.commit_time.ms(self.now_ms) {
+            self.commit_time.observe(sync_ms, self.now_ms);
+        }
+    }
+
     fn become_leader(&mut self) {
         self.end_campaign();
-        // A leader that pauses before each first commit has no other measure of the voters' disks.
-        let election_ms = self.now_ms - self.election_timer.campaigned_ms;
-        self.commit_time.observe(election_ms / ELECTION_SYNCS, self.now_ms);
+        self.time_voters_disks();
         // Later pre-votes need only a majority, not the responses of all voters.
         self.startup.end();
         self.leader_id = Some(self.config.member_id);

@@ -69,15 +69,21 @@ fn syncs_that_end_together_do_not_split_the_vote() {
 
 #[test]
 fn a_leader_with_the_only_fast_disk_learns_to_outlast_pauses() {
+    commits_despite_pauses(1_500, 1_400);
+    commits_despite_pauses(2_900, 5_000);
+}
+
+/// The followers' writes take 3 s. All members pause for `pause_ms` after each `run_ms`.
+fn commits_despite_pauses(run_ms: u64, pause_ms: u64) {
     let mut world = World { loss: false, ..World::new(3, 1) };
     world.run_for(5_000, TICK_MS);
     let (fast, decided) = (*world.leaders.values().next_back().unwrap(), world.decided.len());
     world.nodes.get_mut(&fast).unwrap().raft.propose(vec![Bytes::new()], 0).unwrap();
     let mut busy_ms = [0; 3];
     for tick in 1..180_000 / TICK_MS {
-        // All members pause for longer than an election timeout, several times during each sync.
-        if tick.is_multiple_of(1_500 / TICK_MS) {
-            world.now_ms += 1_400;
+        if tick % (run_ms / TICK_MS) == 1 {
+            world.now_ms += pause_ms;
+            busy_ms = busy_ms.map(|busy_ms| busy_ms + pause_ms);
         }
         world.tick();
         for (id, busy_ms) in (1..).map(MemberId).zip(&mut busy_ms) {
