@@ -82,12 +82,12 @@ def measure(target: Target, topic: str, megabytes: int, partitions: int, seconds
     return {**result["acknowledged_after"], "sent": sent, "stolen": stolen, "timeline_ms": result["timeline_ms"], "memory_mb": memory_mb}
 
 
-def measure_disk(megabytes: int, seconds: int) -> Result:
+def measure_disk(megabytes: int, seconds: int, parent_folder: str | None = None) -> Result:
     """Each millisecond's bytes wait from when they were due until a sync has ended."""
     waits: list[float] = []
     data = memoryview(mmap.mmap(-1, 100 * megabytes * 1000 + 4096))
     data[:] = os.urandom(len(data))
-    with tempfile.TemporaryDirectory(prefix="steady-") as folder:
+    with tempfile.TemporaryDirectory(prefix="steady-", dir=parent_folder) as folder:
         file = os.open(f"{folder}/disk", os.O_CREAT | os.O_WRONLY | os.O_DIRECT)
         os.sync()
         began, ticks = time.monotonic(), processor_ticks()

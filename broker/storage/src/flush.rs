@@ -3,3 +3,4 @@
 pub mod commit_driver;
 pub(crate) mod flusher;
 pub(crate) mod journal_committer;
+mod journal_upkeep;

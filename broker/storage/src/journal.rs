@@ -4,8 +4,9 @@
 //!
 //! The journal has two files. A **lap** fills one of them with commits. Then the other takes over,
 //! and the full lap is **retired**: its segments are synced, and the file is cleared for a later
-//! lap. [`policy`] says when. The files are created on first use, grow with the load, shrink when
-//! the broker is quiet or the disk fills up, and are removed by a clean stop.
+//! lap. The files are created on first use and are removed by a clean stop. They grow ahead of the
+//! commits, to the size that [`policy`] gives, and shrink when the broker has long been quiet or
+//! the disk fills up.
 //!
 //! The journal only saves time. Whenever it cannot take a commit, logs sync their own files.
 //!
@@ -16,122 +17,44 @@
 mod file;
 pub(super) mod format;
 mod lap_reader;
+mod laps;
 pub(super) mod policy;
 pub(super) mod replay;
+pub(super) mod speed;
 
-use std::collections::{HashMap, VecDeque};
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Instant;
 
-use ottla_common::platform::is_portable;
 use parking_lot::Mutex;
 use tracing::{debug, warn};
 
 use super::error::StorageError;
-use super::offsets::{LogOffsets, OffsetTracker};
-use super::segment::Segment;
-use crate::disk::files::{DataFile, FileSystem};
-use crate::disk::volume::{Volume, sync_files};
-use file::{FILE_BYTES_MIN, JournalFile};
-use format::{BLOCK_BYTES, CommitBuffer, LapId};
-use policy::{Backlog, DiskSpeed, LAP_BYTES_MIN, rest_after};
+use crate::disk::files::{DataFile, FileSystem, OpenFolder};
+use crate::disk::parallel;
+use crate::disk::volume::{Volume, sync_file, sync_files_and_folders};
+use file::{FILE_BYTES_MIN, JournalFile, whole_blocks};
+use format::CommitBuffer;
+pub(super) use laps::JournaledSegment;
+use laps::{Lap, Laps};
+use policy::{RETIRING_THREADS, growth_step_bytes};
+use speed::{DiskSpeed, FlushWay};
 
 /// Each file takes at most one in this many of the bytes that the volume has free for the journal.
 const FREE_SPACE_DIVISOR: u64 = 16;
 
-/// Replay makes system calls for each entry, however small. This many take a few seconds.
-const LAP_ENTRIES_MAX: u64 = if cfg!(test) { 64 } else { 512 * 1024 };
-
-/// A segment with batches in a lap.
-#[derive(Clone, Debug)]
-pub(super) struct JournaledSegment {
-    pub segment: Arc<Segment>,
-    pub offsets: Arc<OffsetTracker>,
-    /// The log's offsets before the batches were read.
-    pub before: LogOffsets,
-}
-
-#[derive(Debug)]
-struct Lap {
-    id: LapId,
-    file: JournalFile,
-    /// Where the next commit is written.
-    position: u64,
-    entries: u64,
-    /// By the address of the segment.
-    segments: HashMap<usize, JournaledSegment>,
-}
-
-impl Lap {
-    /// How much of `bytes_max` counts as used: the share of its bytes or of its entries.
-    fn filled(&self, bytes_max: u64) -> u64 {
-        self.position.max((bytes_max / LAP_ENTRIES_MAX).saturating_mul(self.entries))
-    }
-}
-
-#[derive(Debug, Default)]
-struct Laps {
-    current: Option<Lap>,
-    /// Laps that wait for their retirement, oldest first.
-    ended: VecDeque<Lap>,
-    /// Files without commits.
-    spare: Vec<JournalFile>,
-    last_number: u64,
-    /// The size at which a lap ends, as of the last commit.
-    lap_bytes_max: u64,
-    /// Until then, only a full lap ends.
-    rests_until: Option<Instant>,
-    has_files: bool,
-    /// Set after an error, until [`Journal::resume`].
-    is_paused: bool,
-}
-
-impl Laps {
-    fn end_current(&mut self) {
-        self.ended.extend(self.current.take());
-    }
-
-    /// Whether work for [`Journal::maintain`] exists, or may become due without another commit.
-    fn needs_attention(&self) -> bool {
-        let is_large = self.current.as_ref().is_some_and(|lap| lap.position >= LAP_BYTES_MIN);
-        is_large || !self.ended.is_empty() || (!self.has_files && !self.is_paused)
-    }
-
-    fn backlog(&self) -> Backlog {
-        let (current, bytes_max) = (self.current.as_ref(), self.lap_bytes_max);
-        let bytes = current.map_or(0, |lap| lap.filled(bytes_max));
-        Backlog { bytes, bytes_max, segments: current.map_or(0, |lap| lap.segments.len()) }
-    }
-
-    /// The lap that takes a commit of this size, if a file is ready.
-    fn with_room(&mut self, size: u64, lap_bytes_max: u64) -> Option<&mut Lap> {
-        self.lap_bytes_max = lap_bytes_max;
-        let is_full = |lap: &Lap| lap.filled(lap_bytes_max) + size > lap_bytes_max;
-        if self.current.as_ref().is_some_and(is_full) {
-            self.end_current();
-        }
-        if self.current.is_none() {
-            let salt = getrandom::u64().ok()?;
-            self.spare.sort_by_key(JournalFile::size);
-            let file = self.spare.pop()?;
-            self.last_number += 1;
-            let (id, segments) = (LapId { number: self.last_number, salt }, HashMap::new());
-            self.current = Some(Lap { id, file, position: 0, entries: 0, segments });
-        }
-        self.current.as_mut()
-    }
-}
-
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(super) struct CommitOutcome {
     /// The lap that may hold the commit, even if it failed; 0 if nothing was written.
     pub lap: u64,
     pub is_on_disk: bool,
-    /// See [`Journal::needs_attention`].
-    pub needs_attention: bool,
+    /// [`Journal::maintain`] has work.
+    pub needs_maintenance: bool,
+    /// [`Journal::grow`] has work.
+    pub needs_growth: bool,
 }
 
 #[derive(Debug)]
@@ -171,12 +94,13 @@ impl Journal {
         *self.speed.lock()
     }
 
-    /// `size_max` is for both files together, here and below.
-    fn lap_bytes_max(&self, size_max: u64) -> u64 {
-        (size_max / 2).min(self.room.load(Ordering::Relaxed)).max(FILE_BYTES_MIN)
+    /// Takes in the sync of a log that prefers its own file to the journal.
+    pub(crate) fn note_own_sync(&self, bytes: u64, time: Range<Instant>) {
+        self.speed.lock().note(FlushWay::OwnSync, bytes, time);
     }
 
-    /// Brings a commit with batches of `segments` to disk, if a file is ready.
+    /// Brings a commit with batches of `segments` to disk, if a file is ready. `size_max` is for
+    /// both files together.
     pub(crate) fn commit<'a>(
         &self,
         buffer: &mut CommitBuffer,
@@ -184,35 +108,61 @@ impl Journal {
         size_max: u64,
     ) -> CommitOutcome {
         let mut laps = self.laps.lock();
-        let size = buffer.padded_size() as u64;
-        let mut outcome = CommitOutcome { lap: 0, is_on_disk: false, needs_attention: false };
+        let mut outcome = CommitOutcome::default();
         if laps.is_paused {
             return outcome;
         }
-        if let Some(lap) = laps.with_room(size, self.lap_bytes_max(size_max)) {
-            for journaled in segments {
-                lap.entries += 1;
-                let known = lap.segments.entry(Arc::as_ptr(&journaled.segment).addr());
-                // Retirement marks the log as synced up to the offsets of its latest commit.
-                known.or_insert_with(|| journaled.clone()).before = journaled.before;
-            }
+        let room = self.room.load(Ordering::Relaxed);
+        laps.file_bytes_max = whole_blocks((size_max / 2).min(room)).max(FILE_BYTES_MIN);
+        let size = buffer.padded_size() as u64;
+        let written = self.lap_with_room(&mut laps, size).and_then(|lap| {
+            let Some(lap) = lap else { return Ok(false) };
+            segments.for_each(|journaled| lap.add_entry(journaled));
             outcome.lap = lap.id.number;
-            let blocks = buffer.seal(lap.id);
-            let began = Instant::now();
-            let written = lap.file.write(blocks, lap.position);
-            if written.is_ok() {
-                self.speed.lock().note(size, began.elapsed());
-            }
+            let (blocks, position) = (buffer.seal(lap.id), lap.position);
             lap.position += size;
-            outcome.is_on_disk = written.is_ok();
-            if let Err(error) = written {
+            let began = Instant::now();
+            lap.file.write(blocks, position)?;
+            self.speed.lock().note(FlushWay::Journal, size, began..Instant::now());
+            Ok(true)
+        });
+        match written {
+            Ok(is_on_disk) => outcome.is_on_disk = is_on_disk,
+            Err(error) => {
                 // Replay takes an invalid commit for damage if another one follows it.
                 laps.end_current();
                 self.pause(&mut laps, &error);
             }
         }
-        outcome.needs_attention = laps.needs_attention();
+        outcome.needs_maintenance = laps.needs_maintenance();
+        outcome.needs_growth = laps.file_to_grow().is_some();
         outcome
+    }
+
+    /// If the load has outrun the growth in the background, commits wait here for one step.
+    fn lap_with_room<'a>(&self, laps: &'a mut Laps, size: u64) -> io::Result<Option<&'a mut Lap>> {
+        let bytes_max = laps.file_bytes_max;
+        let Some(lap) = laps.for_commit(size, Instant::now()) else { return Ok(None) };
+        if lap.position + size > lap.file.size() {
+            let step = growth_step_bytes(self.speed().commit_time()).max(FILE_BYTES_MIN);
+            let file_bytes = (lap.file.size() + step).min(bytes_max);
+            lap.file.grow_to(file_bytes)?;
+            laps.sizing.want(file_bytes);
+        }
+        Ok(laps.current.as_mut())
+    }
+
+    /// Adds one step to a file that is smaller than the load needs.
+    pub(crate) fn grow(&self) {
+        let (file, wanted_bytes) = {
+            let laps = self.laps.lock();
+            let Some(file) = laps.file_to_grow() else { return };
+            (file.clone(), laps.wanted_bytes())
+        };
+        let step = growth_step_bytes(self.speed().commit_time());
+        if let Err(error) = file.grow_to(wanted_bytes.min(file.size() + step)) {
+            self.pause(&mut self.laps.lock(), &error);
+        }
     }
 
     fn pause(&self, laps: &mut Laps, error: &io::Error) {
@@ -221,25 +171,12 @@ impl Journal {
         laps.is_paused = true;
     }
 
-    /// Tries the journal again after an error.
-    pub(crate) fn resume(&self) {
+    /// To be called at each checkpoint. Tries the journal again after an error, and gives back
+    /// space that has long been unused.
+    pub(crate) fn note_checkpoint(&self) {
+        self.laps.lock().sizing.note_checkpoint();
+        self.shrink_spare_files();
         self.laps.lock().is_paused = false;
-    }
-
-    /// While this holds, [`Journal::plan_maintenance`] has to be called now and then.
-    pub(crate) fn needs_attention(&self) -> bool {
-        self.laps.lock().needs_attention()
-    }
-
-    /// Whether to call [`Journal::maintain`] now. Ends the current lap if its time has come.
-    pub(crate) fn plan_maintenance(&self, now: Instant) -> bool {
-        let mut laps = self.laps.lock();
-        // Without write-back, a longer lap would mean a longer burst.
-        let is_rested = is_portable() || laps.rests_until.is_none_or(|until| until <= now);
-        if is_rested && laps.ended.is_empty() && laps.backlog().is_retirement_due(&self.speed()) {
-            laps.end_current();
-        }
-        !laps.ended.is_empty() || !laps.has_files
     }
 
     /// Retires the laps that have ended, and creates the files if they are missing. Only one thread
@@ -253,26 +190,24 @@ impl Journal {
         let _maintaining = self.maintaining.lock();
         let are_missing = {
             let laps = self.laps.lock();
-            !laps.has_files && !laps.is_paused && laps.ended.is_empty()
+            laps.files.is_empty() && !laps.is_paused && laps.ended.is_empty()
         };
         if are_missing {
             let created = self.create_files();
             let mut laps = self.laps.lock();
             match created {
-                Ok(files) => (laps.spare, laps.has_files) = (files, true),
+                Ok(files) => (laps.spare, laps.files) = (files.clone(), files),
                 Err(error) => self.pause(&mut laps, &error),
             }
         }
         Ok(())
     }
 
-    fn create_files(&self) -> io::Result<Vec<JournalFile>> {
-        let create = |path: &PathBuf| JournalFile::create(&self.file_system, path);
-        let mut files: Vec<_> =
-            file::paths(&self.dir).iter().map(create).collect::<Result<_, _>>()?;
-        self.file_system.sync_folder(&self.dir)?;
+    fn create_files(&self) -> io::Result<Vec<Arc<JournalFile>>> {
+        let create = |path: &PathBuf| JournalFile::create(&self.file_system, path).map(Arc::new);
+        let files: Vec<_> = file::paths(&self.dir).iter().map(create).collect::<Result<_, _>>()?;
         let mut speed = DiskSpeed::default();
-        files.last_mut().map_or(Ok(()), |file| file.probe(&mut speed))?;
+        files.last().map_or(Ok(()), |file| file.probe(&mut speed))?;
         *self.speed.lock() = speed;
         self.update_room();
         Ok(files)
@@ -289,21 +224,26 @@ impl Journal {
         sizes.iter().any(|size| *size / 2 > room)
     }
 
-    /// Gives back space of the files that have no commits: see [`JournalFile::shrink`].
-    pub(crate) fn shrink(&self) {
+    /// Gives back what the free space does not allow, or all but the minimum if the disk `is_full`.
+    /// A file with commits shrinks when it is retired.
+    pub(crate) fn give_back_space(&self, is_full: bool) {
+        let room = if is_full { FILE_BYTES_MIN } else { self.room.load(Ordering::Relaxed) };
+        self.laps.lock().sizing.limit(room);
+        self.shrink_spare_files();
+    }
+
+    fn shrink_spare_files(&self) {
         let _maintaining = self.maintaining.lock();
-        let room = self.room.load(Ordering::Relaxed);
         let count = self.laps.lock().spare.len();
         for _ in 0..count {
             // One at a time and without the lock, so that commits continue in the other file.
             let file = {
-                let spare = &mut self.laps.lock().spare;
-                (!spare.is_empty()).then(|| spare.remove(0))
+                let mut laps = self.laps.lock();
+                let wanted_bytes = laps.sizing.wanted_bytes();
+                let place = laps.spare.iter().position(|file| file.size() > wanted_bytes);
+                place.map(|place| laps.spare.remove(place))
             };
-            let Some(mut file) = file else { return };
-            if let Err(error) = file.shrink(room) {
-                debug!(file = %file.path().display(), %error, "the journal keeps its size");
-            }
+            let Some(file) = file else { return };
             self.add_spare(file);
         }
     }
@@ -334,14 +274,8 @@ impl Journal {
             return Ok(());
         }
         let _maintaining = self.maintaining.lock();
-        let last = {
-            let mut laps = self.laps.lock();
-            if laps.current.as_ref().is_some_and(|current| current.id.number <= lap) {
-                laps.end_current();
-            }
-            // Laps that begin from here on may end as fast as they are retired.
-            lap.min(laps.last_number)
-        };
+        // Laps that begin from here on may end as fast as they are retired.
+        let last = lap.min(self.laps.lock().last_number);
         while self.retire_oldest(last)? {}
         Ok(())
     }
@@ -351,7 +285,7 @@ impl Journal {
         self.retire_through(u64::MAX)?;
         let _maintaining = self.maintaining.lock();
         let mut laps = self.laps.lock();
-        (laps.spare, laps.has_files, laps.is_paused) = (Vec::new(), false, true);
+        (laps.spare, laps.files, laps.is_paused) = (Vec::new(), Vec::new(), true);
         self.remove_files(&self.present(&file::FILES)?)
     }
 
@@ -367,39 +301,43 @@ impl Journal {
         Ok(())
     }
 
-    /// Retires the oldest lap that has ended, if its number is at most `last`. The caller holds
+    /// Retires the oldest lap, if its number is at most `last`. The caller holds
     /// `maintaining`. Commits continue meanwhile. Returns whether there was such a lap.
     fn retire_oldest(&self, last: u64) -> Result<bool, StorageError> {
         let lap = {
-            let ended = &mut self.laps.lock().ended;
-            let is_due = ended.front().is_some_and(|lap| lap.id.number <= last);
-            is_due.then(|| ended.pop_front()).flatten()
+            let mut laps = self.laps.lock();
+            // The current lap ends last, so that commits always have a file.
+            if laps.ended.is_empty() && laps.last_number <= last {
+                laps.end_current();
+            }
+            let is_due = laps.ended.front().is_some_and(|lap| lap.id.number <= last);
+            is_due.then(|| laps.ended.pop_front()).flatten()
         };
-        let Some(mut lap) = lap else { return Ok(false) };
-        let syncs_began = Instant::now();
+        let Some(lap) = lap else { return Ok(false) };
+        let began = Instant::now();
         if let Err(error) = self.sync_segments(&lap) {
             // Its commits are still needed, so its file must stay as it is.
             self.laps.lock().ended.push_front(lap);
             return Err(error);
         }
-        let began = Instant::now();
-        self.laps.lock().rests_until = Some(began + rest_after(began - syncs_began));
+        self.laps.lock().sizing.note_retired(lap.position, began, Instant::now());
         match lap.file.clear() {
-            Ok(()) => {
-                // A load of large commits has no other small writes.
-                self.speed.lock().note(BLOCK_BYTES as u64, began.elapsed());
-                self.add_spare(lap.file);
-            }
+            Ok(()) => self.add_spare(lap.file),
             Err(error) => self.abandon(&lap.file, &error)?,
         }
         self.retired.store(lap.id.number, Ordering::Release);
         Ok(true)
     }
 
-    /// Takes a file without commits. The caller holds `maintaining`.
-    fn add_spare(&self, file: JournalFile) {
+    /// Takes a file without commits, and cuts what the load does not need. The caller holds
+    /// `maintaining`.
+    fn add_spare(&self, file: Arc<JournalFile>) {
+        let wanted_bytes = self.laps.lock().sizing.wanted_bytes();
+        if let Err(error) = file.shrink_to(wanted_bytes) {
+            debug!(file = %file.path().display(), %error, "the journal keeps its size");
+        }
         let mut laps = self.laps.lock();
-        if laps.has_files {
+        if !laps.files.is_empty() {
             return laps.spare.push(file);
         }
         drop(laps);
@@ -411,19 +349,21 @@ impl Journal {
     }
 
     fn sync_segments(&self, lap: &Lap) -> Result<(), StorageError> {
-        let files = lap.segments.values().map(|it| it.segment.file());
+        let files = lap.segments().map(|it| it.segment.file());
         // A file that its log has synced may be closed, and opening it again may fail.
         let files: Vec<&DataFile> = files.filter(|file| file.has_unsynced_writes()).collect();
-        let (began, mut rest) = (Instant::now(), files.as_slice());
-        while let Some((file, others)) = rest.split_first()
-            && self.hurried.load(Ordering::Relaxed) == 0
-            && !self.laps.lock().backlog().needs_haste(began.elapsed())
-        {
-            sync_files(None, &[file])?;
-            rest = others;
-        }
-        sync_files(self.volume.as_deref(), rest)?;
-        for journaled in lap.segments.values() {
+        let folders: Vec<&OpenFolder> =
+            lap.segments().filter_map(|it| it.new_in.as_deref()).collect();
+        let began = Instant::now();
+        let sync_or_leave = |file| {
+            let is_urgent = self.hurried.load(Ordering::Relaxed) > 0
+                || self.laps.lock().backlog().needs_haste(began.elapsed());
+            if is_urgent { Ok(Some(file)) } else { sync_file(file).map(|()| None) }
+        };
+        let left = parallel::map(files, RETIRING_THREADS, sync_or_leave).into_iter();
+        let left: Vec<_> = left.filter_map(Result::transpose).collect::<Result<_, _>>()?;
+        sync_files_and_folders(self.volume.as_deref(), &left, &folders)?;
+        for journaled in lap.segments() {
             journaled.offsets.note_retired(&journaled.before);
         }
         Ok(())
@@ -438,7 +378,7 @@ impl Journal {
         self.pause(&mut laps, cause);
         // Both files are created again once the other one has no commits either.
         laps.end_current();
-        laps.has_files = false;
+        laps.files.clear();
         let spare = std::mem::take(&mut laps.spare);
         drop(laps);
         spare.into_iter().for_each(|file| self.add_spare(file));

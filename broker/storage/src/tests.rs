@@ -12,6 +12,7 @@ mod foreign;
 mod full_disk;
 mod journal;
 mod journal_power;
+mod journal_rolls;
 mod manager;
 mod model;
 mod movements;

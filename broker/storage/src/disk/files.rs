@@ -349,6 +349,18 @@ impl FileSystem {
         folder.sync_all()
     }
 
+    /// Opens a folder for a later sync, which then cannot fail for want of a descriptor.
+    pub(crate) fn open_folder(&self, path: &Path) -> io::Result<OpenFolder> {
+        let _call = self.begin_call();
+        let folder = self.open_files.with_room(|| {
+            self.before(FileOperation::Open, path)?;
+            File::open(path)
+        })?;
+        let folder = Arc::new(folder);
+        let slot = self.open_files.admit(folder.clone());
+        Ok(OpenFolder { folder, slot, path: path.to_owned(), file_system: self.clone() })
+    }
+
     /// Syncs everything on the volume of an open folder.
     pub(crate) fn sync_volume(&self, folder: &File, path: &Path) -> io::Result<()> {
         let _call = self.begin_call();
@@ -421,6 +433,35 @@ pub(crate) fn copy(
         at += piece.len() as u64;
     }
     Ok(())
+}
+
+/// See [`FileSystem::open_folder`].
+#[derive(Debug)]
+pub(crate) struct OpenFolder {
+    folder: Arc<File>,
+    /// Counts the folder among the open files.
+    slot: Arc<Slot>,
+    path: PathBuf,
+    file_system: FileSystem,
+}
+
+impl Drop for OpenFolder {
+    fn drop(&mut self) {
+        self.file_system.open_files.remove(&self.slot);
+    }
+}
+
+impl OpenFolder {
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// See [`FileSystem::sync_folder`].
+    pub(crate) fn sync(&self) -> io::Result<()> {
+        let _call = self.file_system.begin_call();
+        self.file_system.before(FileOperation::SyncFolder, &self.path)?;
+        self.folder.sync_all()
+    }
 }
 
 /// A write at the end of a file that failed.
@@ -596,6 +637,12 @@ impl DataFile {
 
     pub(crate) fn has_unsynced_writes(&self) -> bool {
         self.slot.has_unsynced_writes()
+    }
+
+    /// Lets the file be closed although it has unsynced writes. If it is, the next sync may not
+    /// learn that they were lost, so the caller has to check the content after that sync.
+    pub(crate) fn allow_closing(&self) {
+        self.slot.note_synced(self.slot.ended_writes());
     }
 
     /// Reserves disk space for `length` bytes without changing the file's length. Returns false on

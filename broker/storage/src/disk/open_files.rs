@@ -107,9 +107,9 @@ impl OpenFiles {
     }
 
     /// Takes over a file that was just opened.
-    pub(crate) fn admit(&self, file: File) -> Arc<Slot> {
+    pub(crate) fn admit(&self, file: impl Into<Arc<File>>) -> Arc<Slot> {
         let state = State {
-            file: Some(Arc::new(file)),
+            file: Some(file.into()),
             was_used: true,
             has_name: true,
             begun: 0,

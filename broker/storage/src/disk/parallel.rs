@@ -23,7 +23,8 @@ pub(crate) fn map<T: Send, R: Send>(
     };
     std::thread::scope(|scope| {
         for _ in 1..threads {
-            scope.spawn(run);
+            // If the system has no thread to spare, the others do its share.
+            let _ = std::thread::Builder::new().spawn_scoped(scope, run);
         }
         run();
     });

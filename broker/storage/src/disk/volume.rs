@@ -20,7 +20,7 @@ use ottla_common::platform::platform;
 use parking_lot::Mutex;
 use tracing::info;
 
-use super::files::{DataFile, FileSystem, Syncing};
+use super::files::{DataFile, FileSystem, OpenFolder, Syncing};
 use crate::error::StorageError;
 
 /// From this many logs on, one `syncfs` is faster than a sync of each log.
@@ -91,8 +91,16 @@ impl Volume {
     }
 }
 
-/// Syncs files of one volume, all at once if they are many.
-pub(crate) fn sync_files(volume: Option<&Volume>, files: &[&DataFile]) -> Result<(), StorageError> {
+pub(crate) fn sync_file(file: &DataFile) -> Result<(), StorageError> {
+    file.sync_data().map_err(StorageError::io("flush", file.path()))
+}
+
+/// Syncs files and folders of one volume, all at once if the files are many.
+pub(crate) fn sync_files_and_folders(
+    volume: Option<&Volume>,
+    files: &[&DataFile],
+    folders: &[&OpenFolder],
+) -> Result<(), StorageError> {
     let is_together = Volume::syncing(volume, files.len()) == Syncing::Later;
     if let Some(volume) = volume.filter(|_| is_together) {
         let begun: Vec<_> = files.iter().map(|file| file.begin_sync()).collect();
@@ -101,6 +109,6 @@ pub(crate) fn sync_files(volume: Option<&Volume>, files: &[&DataFile]) -> Result
             return Ok(());
         }
     }
-    let sync = |file: &&DataFile| file.sync_data().map_err(StorageError::io("flush", file.path()));
-    files.iter().try_for_each(sync)
+    files.iter().try_for_each(|file| sync_file(file))?;
+    folders.iter().try_for_each(|it| it.sync().map_err(StorageError::io("flush", it.path())))
 }

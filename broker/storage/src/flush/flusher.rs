@@ -233,9 +233,12 @@ impl Flusher {
             flusher.sync_threads.spawn("write-back", Box::new(run))?;
         }
         for committer in flusher.committers() {
-            let (threads, same) = (&flusher.journal_threads, committer.clone());
+            let threads = &flusher.journal_threads;
+            let (retirer, grower) = (committer.clone(), committer.clone());
             threads.spawn("journal-commit", Box::new(move || committer.run_commits()))?;
-            threads.spawn("journal-retire", Box::new(move || same.run_maintenance()))?;
+            threads
+                .spawn("journal-retire", Box::new(move || retirer.upkeep().run_maintenance()))?;
+            threads.spawn("journal-grow", Box::new(move || grower.upkeep().run_growth()))?;
         }
         Ok(flusher)
     }

@@ -20,6 +20,7 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 
+use super::journal_upkeep::JournalUpkeep;
 use crate::dir::log_dirs::LogDir;
 use crate::journal::format::CommitBuffer;
 use crate::log::Log;
@@ -37,9 +38,6 @@ const BULK_BYTES: usize = 32 * 1024;
 
 /// How often the committer's thread looks at a driver that commits by itself.
 const STALL_CHECK_INTERVAL: Duration = Duration::from_millis(20);
-
-/// How often the journal is examined while it has segments to sync.
-const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// With each commit, `recent_commit_us` decays by one part in this many.
 const DECAY_DIVISOR: u64 = 4;
@@ -76,8 +74,6 @@ struct Work {
     is_thread_called: bool,
     /// The last commit was too large for a driver, so the next one will probably be.
     is_bulk: bool,
-    /// The journal needs attention, and the maintenance thread knows.
-    is_maintaining: bool,
     is_stopping: bool,
 }
 
@@ -87,7 +83,7 @@ pub(crate) struct JournalCommitter {
     fallback: Fallback,
     work: Mutex<Work>,
     commit_due: Condvar,
-    maintenance_due: Condvar,
+    upkeep: JournalUpkeep,
     /// Held during a commit.
     buffer: Mutex<CommitBuffer>,
     /// How long the slowest of the recent commits took.
@@ -97,12 +93,12 @@ pub(crate) struct JournalCommitter {
 impl JournalCommitter {
     pub(crate) fn new(dir: Arc<LogDir>, journal_bytes_max: u64, fallback: Fallback) -> Self {
         Self {
+            upkeep: JournalUpkeep::new(dir.clone()),
             dir,
             journal_bytes_max,
             fallback,
             work: Mutex::default(),
             commit_due: Condvar::new(),
-            maintenance_due: Condvar::new(),
             buffer: Mutex::default(),
             recent_commit_us: AtomicU64::new(0),
         }
@@ -189,42 +185,15 @@ impl JournalCommitter {
         }
     }
 
-    /// The thread that retires laps (syncs the segments with entries in a full journal file, so
-    /// that the file can be reused) and prepares files, which takes much longer than a commit.
-    pub(crate) fn run_maintenance(&self) {
-        let journal = self.dir.journal();
-        loop {
-            let mut work = self.work.lock();
-            self.maintenance_due.wait_while(&mut work, |it| !it.is_maintaining && !it.is_stopping);
-            if work.is_stopping || self.dir.check_online().is_err() {
-                return;
-            }
-            drop(work);
-            if journal.plan_maintenance(Instant::now())
-                && let Err(error) = journal.maintain()
-            {
-                self.dir.fail(&error);
-            }
-            let mut work = self.work.lock();
-            self.maintenance_due.wait_while_for(
-                &mut work,
-                |it| !it.is_stopping,
-                MAINTENANCE_INTERVAL,
-            );
-            // Before the journal is asked, so that no commit's call is lost.
-            work.is_maintaining = false;
-            drop(work);
-            if journal.needs_attention() {
-                self.work.lock().is_maintaining = true;
-            }
-        }
+    pub(crate) fn upkeep(&self) -> &JournalUpkeep {
+        &self.upkeep
     }
 
     pub(crate) fn stop(&self) {
         self.work.lock().is_stopping = true;
         self.dir.journal().hurry_for_good();
         self.commit_due.notify_all();
-        self.maintenance_due.notify_all();
+        self.upkeep.stop();
     }
 
     /// Commits the waiting logs on the caller's thread, after any commit that is in progress.
@@ -298,7 +267,7 @@ impl JournalCommitter {
         taken: &mut [(&Arc<Log>, JournaledFlush<'_>)],
     ) -> bool {
         let began = Instant::now();
-        let segments = taken.iter().map(|(_, flush)| &flush.journaled);
+        let segments = taken.iter().flat_map(|(_, flush)| flush.segments());
         let outcome = self.dir.journal().commit(buffer, segments, self.journal_bytes_max);
         taken.iter_mut().for_each(|(_, flush)| flush.note_lap(outcome.lap));
         // Lap 0 means that nothing was written, so the time says nothing about the disk.
@@ -310,11 +279,8 @@ impl JournalCommitter {
             let recent_us = took_us.max(recent_us - recent_us / DECAY_DIVISOR);
             self.recent_commit_us.store(recent_us, Ordering::Relaxed);
         }
-        let mut work = self.work.lock();
-        work.is_bulk = buffer.padded_size() > BULK_BYTES;
-        if outcome.needs_attention && !std::mem::replace(&mut work.is_maintaining, true) {
-            self.maintenance_due.notify_one();
-        }
+        self.work.lock().is_bulk = buffer.padded_size() > BULK_BYTES;
+        self.upkeep.note_commit(&outcome);
         outcome.is_on_disk
     }
 }

@@ -1,15 +1,19 @@
 //! One of the two files that a journal fills in turn. A *commit* is one write and one sync that
 //! make the new batches of many partition logs durable.
 //!
-//! A commit that extends the file has to sync its length too. So the file keeps its blocks for
-//! later laps, which only overwrite them, and gives them back when they go unused.
+//! A write into new or merely allocated blocks changes the file's metadata, so its sync also
+//! commits the file system's own journal, and takes about three times as long. So the file grows
+//! by writes of zeros, and commits only overwrite.
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
+use parking_lot::Mutex;
+
 use super::format::{AlignedBuffer, BLOCK_BYTES, COMMIT_BYTES_MAX};
-use super::policy::DiskSpeed;
+use super::speed::DiskSpeed;
 use crate::disk::files::{DataFile, FileSystem};
 
 /// No partition's folder can have one of these names, which would end in `-<number>`. Kafka ignores
@@ -28,47 +32,44 @@ pub(crate) fn paths(dir: &Path) -> [PathBuf; 2] {
     FILES.map(|name| dir.join(name))
 }
 
-/// A file always has room for the largest commit. Its first block, which says whether it has
-/// commits, is thus never one that the file system has allocated and not written.
+/// A file always has room for the largest commit.
 pub(crate) const FILE_BYTES_MIN: u64 = COMMIT_BYTES_MAX as u64;
 
 /// A file shrinks in steps, between which commits get the disk.
 const SHRINK_STEP_BYTES: u64 = 8 * 1024 * 1024;
 
 /// How often each size is written to measure the disk.
-const PROBES: usize = if cfg!(test) { 1 } else { 5 };
+const PROBES: usize = if cfg!(test) { 1 } else { 3 };
 
 #[derive(Debug)]
 pub(crate) struct JournalFile {
     file: DataFile,
-    size: u64,
-    /// The most that a lap has filled since [`JournalFile::shrink`].
-    used: u64,
+    /// How much of the file is written and synced; whole blocks.
+    size: AtomicU64,
+    /// Held while the size changes.
+    resizing: Mutex<()>,
 }
 
 impl JournalFile {
-    /// A file without commits. The caller syncs the folder.
+    /// A file without commits.
     pub(crate) fn create(file_system: &FileSystem, path: &Path) -> io::Result<Self> {
-        let file = file_system.open_direct(path)?;
-        if let Err(error) = file.write_all_at(AlignedBuffer::new(COMMIT_BYTES_MAX).bytes(), 0) {
-            // The disk may be full. The journal only saves time, so the space goes back to the
-            // partition logs.
-            file.set_length(0)?;
-            return Err(error);
-        }
-        file.set_length(FILE_BYTES_MIN)?;
-        file.sync_data()?;
-        Ok(Self { file, size: FILE_BYTES_MIN, used: 0 })
+        // After a power cut, new blocks may show what a removed journal had in them. The first one
+        // says whether the file has commits, so the file gets its name only with that block.
+        file_system.write_atomically(path, &[0; BLOCK_BYTES])?;
+        let (file, size) = (file_system.open_direct(path)?, AtomicU64::new(BLOCK_BYTES as u64));
+        let created = Self { file, size, resizing: Mutex::default() };
+        created.grow_to(FILE_BYTES_MIN)?;
+        Ok(created)
     }
 
     /// Measures the disk with writes of zeros. The file must have no commits.
-    pub(crate) fn probe(&mut self, speed: &mut DiskSpeed) -> io::Result<()> {
+    pub(crate) fn probe(&self, speed: &mut DiskSpeed) -> io::Result<()> {
         for size in [BLOCK_BYTES, COMMIT_BYTES_MAX] {
             let mut zeros = AlignedBuffer::new(size);
             for _ in 0..PROBES {
                 let began = Instant::now();
                 self.write(zeros.bytes(), 0)?;
-                speed.note(size as u64, began.elapsed());
+                speed.note_probe(size as u64, began.elapsed());
             }
         }
         Ok(())
@@ -79,31 +80,55 @@ impl JournalFile {
     }
 
     pub(crate) fn size(&self) -> u64 {
-        self.size
+        self.size.load(Ordering::Acquire)
     }
 
-    /// Gives back what lies beyond `size_max`, and up to half of the file if no lap has needed it
-    /// since the last call. The file must have no commits.
-    pub(crate) fn shrink(&mut self, size_max: u64) -> io::Result<()> {
-        let size = std::mem::take(&mut self.used).max(self.size / 2).min(size_max);
-        let size = size.max(FILE_BYTES_MIN).next_multiple_of(BLOCK_BYTES as u64);
-        while self.size > size {
-            self.size = size.max(self.size.saturating_sub(SHRINK_STEP_BYTES));
-            self.file.set_length(self.size)?;
+    /// Appends zeros until the file has the whole blocks of `size`. Commits may continue meanwhile.
+    pub(crate) fn grow_to(&self, size: u64) -> io::Result<()> {
+        let _resizing = self.resizing.lock();
+        let (start, end) = (self.size(), whole_blocks(size));
+        if end <= start {
+            return Ok(());
+        }
+        let mut zeros = AlignedBuffer::new(usize::try_from(end - start).map_err(io::Error::other)?);
+        if let Err(error) = self.file.write_all_at(zeros.bytes(), start) {
+            // The disk may be full. The journal only saves time, so the space goes back to the
+            // partition logs.
+            self.file.set_length(start)?;
+            return Err(error);
+        }
+        self.file.sync_data()?;
+        self.size.store(end, Ordering::Release);
+        Ok(())
+    }
+
+    /// Gives back what lies beyond `size`. The file must have no commits, and get none meanwhile.
+    pub(crate) fn shrink_to(&self, size: u64) -> io::Result<()> {
+        let _resizing = self.resizing.lock();
+        let size = whole_blocks(size.max(FILE_BYTES_MIN));
+        while self.size() > size {
+            let step = size.max(self.size().saturating_sub(SHRINK_STEP_BYTES));
+            self.size.store(step, Ordering::Release);
+            self.file.set_length(step)?;
         }
         Ok(())
     }
 
-    /// Brings whole blocks from aligned memory to disk, at most at the end of the file.
-    pub(crate) fn write(&mut self, blocks: &[u8], position: u64) -> io::Result<()> {
+    /// Brings whole blocks from aligned memory to disk.
+    pub(crate) fn write(&self, blocks: &[u8], position: u64) -> io::Result<()> {
+        let end = position + blocks.len() as u64;
+        assert!(end <= self.size(), "a commit ends at {end}, behind the written part of {self:?}");
         self.file.write_all_at(blocks, position)?;
-        self.used = self.used.max(position + blocks.len() as u64);
-        self.size = self.size.max(self.used);
         self.file.sync_data()
     }
 
     /// Voids all commits, by overwriting the first.
-    pub(crate) fn clear(&mut self) -> io::Result<()> {
+    pub(crate) fn clear(&self) -> io::Result<()> {
         self.write(AlignedBuffer::new(BLOCK_BYTES).bytes(), 0)
     }
+}
+
+/// Rounds down.
+pub(crate) fn whole_blocks(bytes: u64) -> u64 {
+    bytes - bytes % BLOCK_BYTES as u64
 }

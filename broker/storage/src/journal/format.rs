@@ -107,6 +107,19 @@ impl CommitBuffer {
         self.end.next_multiple_of(BLOCK_BYTES)
     }
 
+    /// Drops the entries that `add` has added, unless it returns `true`.
+    pub(crate) fn all_or_none(
+        &mut self,
+        add: impl FnOnce(&mut Self) -> io::Result<bool>,
+    ) -> io::Result<bool> {
+        let end = self.end;
+        let added = add(self);
+        if !matches!(added, Ok(true)) {
+            self.end = end;
+        }
+        added
+    }
+
     /// Adds an entry with `length` bytes of batches, which `read` fills in. Returns `false` if the
     /// commit has no room for it.
     pub(crate) fn add(

@@ -6,6 +6,10 @@
 //! closed until a later start has replayed them. A damaged file is replayed as far as it is intact,
 //! and kept.
 //!
+//! The first entry of a segment may have reached the disk before the segment's name. Replay then
+//! creates the file. Retention removes segments oldest first, so one that is missing behind an
+//! existing one was not removed.
+//!
 //! Kafka, or a build without a journal, may have used the directory since the crash. So an entry is
 //! skipped if it lies before the log's recovery point, or if its segment conflicts with it.
 
@@ -25,9 +29,11 @@ use super::format::{CommitBuffer, EntryPlace, LapId};
 use super::lap_reader::LapReader;
 use crate::disk::files::{DataFile, copy};
 use crate::disk::folder_names::parse_folder;
-use crate::disk::volume::sync_files;
+use crate::disk::volume::sync_files_and_folders;
 use crate::formats::checkpoints::{CheckpointOffsets, Content, read_topic_id};
-use crate::segment::batch_scan::{BatchScan, LOOKUP_PIECE_BYTES, ScanError};
+use crate::segment::batch_scan::{
+    BatchScan, LOOKUP_PIECE_BYTES, SEQUENTIAL_PIECE_BYTES, ScanError,
+};
 
 /// What the journal tells about the logs of its directory.
 #[derive(Debug, Default)]
@@ -77,8 +83,9 @@ impl Journal {
             found.sort_by_key(LapReader::lap_number);
             laps.extend(found);
         }
-        let (segments, outcome) = (BTreeMap::new(), Replayed::default());
-        let mut replay = Replay { journal: self, recovery_points, segments, outcome };
+        let (segments, rolled_folders, outcome) = Default::default();
+        let mut replay =
+            Replay { journal: self, recovery_points, segments, rolled_folders, outcome };
         for lap in &laps {
             lap.for_each_entry(|place, batches| {
                 replay.apply(place, batches);
@@ -86,7 +93,10 @@ impl Journal {
             })?;
         }
         let files: Vec<&DataFile> = replay.segments.values().flat_map(|it| &it.file).collect();
-        sync_files(self.volume.as_deref(), &files)?;
+        sync_files_and_folders(self.volume.as_deref(), &files, &[])?;
+        for folder in &replay.rolled_folders {
+            self.file_system.sync_folder(folder).map_err(StorageError::io("flush", folder))?;
+        }
         if !files.is_empty() {
             info!(directory = %self.dir.display(), segments = files.len(), "replayed the journal");
         }
@@ -188,6 +198,8 @@ struct Replay<'a> {
     recovery_points: &'a CheckpointOffsets,
     /// By path.
     segments: BTreeMap<PathBuf, ReplayedSegment>,
+    /// Those with a segment whose name may not be on disk.
+    rolled_folders: BTreeSet<PathBuf>,
     outcome: Replayed,
 }
 
@@ -229,11 +241,61 @@ impl Replay<'_> {
         let folder = self.journal.dir.join(place.folder_name);
         let path = segment_file(&folder, place.base_offset, ".log");
         if !self.segments.contains_key(&path) {
-            let opened = ReplayedSegment::open(self.journal, name, &folder, &path)?;
+            let mut opened = ReplayedSegment::open(self.journal, name, &folder, &path)?;
+            if place.position == 0 && opened.file.is_none() && !opened.is_of_other_topic(place) {
+                let created = self.create_if_new(&mut opened, &folder, &path, place.base_offset);
+                created.map_err(StorageError::io("replay the journal into", &path))?;
+            }
+            if place.position == 0 && opened.file.is_some() {
+                self.rolled_folders.insert(folder);
+            }
             self.segments.insert(path.clone(), opened);
         }
         let Some(segment) = self.segments.get_mut(&path) else { return Ok(false) };
         segment.write(place, batches).map_err(StorageError::io("replay the journal into", &path))
+    }
+
+    /// Creates a missing segment, unless retention has deleted it or the log has another history.
+    fn create_if_new(
+        &self,
+        missing: &mut ReplayedSegment,
+        folder: &Path,
+        path: &Path,
+        base_offset: i64,
+    ) -> io::Result<()> {
+        let file_system = &self.journal.file_system;
+        if !file_system.exists(folder) {
+            return Ok(());
+        }
+        let files = file_system.list(folder)?.into_iter().map(|file| folder.join(file.name));
+        let mut earlier =
+            files.filter(|it| it.extension() == path.extension() && it.as_path() < path);
+        let Some(previous) = earlier.next_back() else { return Ok(()) };
+        let is_continued = !self.segments.get(&previous).is_some_and(|it| it.is_skipped)
+            && !has_offsets_from(&file_system.open(&previous)?, base_offset)?;
+        if is_continued {
+            missing.file = Some(file_system.open(path)?);
+        } else {
+            let file = path.display();
+            warn!(%file, "not replaying the journal into a segment: the log has other batches");
+            missing.is_skipped = true;
+        }
+        Ok(())
+    }
+}
+
+/// Whether a segment has an intact batch that reaches `offset`.
+fn has_offsets_from(file: &DataFile, offset: i64) -> io::Result<bool> {
+    let mut scan = BatchScan::new(file, 0, file.length()?, SEQUENTIAL_PIECE_BYTES);
+    loop {
+        match scan.next_batch() {
+            Ok(Some(batch)) if batch.header.last_offset() >= offset => {
+                return scan.has_right_crc(&batch);
+            }
+            Ok(Some(_)) => {}
+            Ok(None) | Err(ScanError::Invalid { .. }) => return Ok(false),
+            Err(ScanError::Io(error)) => return Err(error),
+        }
     }
 }
 
@@ -281,10 +343,14 @@ impl ReplayedSegment {
         Ok(true)
     }
 
+    fn is_of_other_topic(&self, place: &EntryPlace<'_>) -> bool {
+        let are_ids_known = !self.topic_id.is_zero() && !place.topic_id.is_zero();
+        are_ids_known && self.topic_id != place.topic_id
+    }
+
     /// Why the batches do not belong into the file as it is.
     fn conflict(&self, place: &EntryPlace<'_>, batches: &[u8]) -> io::Result<Option<&'static str>> {
-        let are_ids_known = !self.topic_id.is_zero() && !place.topic_id.is_zero();
-        if are_ids_known && self.topic_id != place.topic_id {
+        if self.is_of_other_topic(place) {
             return Ok(Some("it belongs to another topic"));
         }
         let Some(file) = &self.file else { return Ok(None) };

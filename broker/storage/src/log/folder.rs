@@ -37,11 +37,13 @@ struct UnsyncedNames {
     files: AtomicBool,
     /// The folder's own name in the log directory.
     folder: AtomicBool,
+    /// Something has changed that a replay of the journal would not repeat.
+    beyond_journal: AtomicBool,
 }
 
 impl UnsyncedNames {
-    fn all(&self) -> [&AtomicBool; 3] {
-        [&self.topic_id, &self.files, &self.folder]
+    fn all(&self) -> [&AtomicBool; 4] {
+        [&self.topic_id, &self.files, &self.folder, &self.beyond_journal]
     }
 }
 
@@ -58,6 +60,7 @@ impl LogFolder {
             topic_id: AtomicBool::new(is_new && topic_id.is_some()),
             files: AtomicBool::new(is_new),
             folder: AtomicBool::new(is_new),
+            beyond_journal: AtomicBool::new(is_new),
         };
         let (topic_id, closed) = (Mutex::new(topic_id), AtomicBool::new(false));
         let journal_guard = JournalGuard::default();
@@ -144,9 +147,28 @@ impl LogFolder {
         self.journal_guard.leave(&self.dir)
     }
 
-    /// Files were created, renamed or removed.
+    /// Files were created, renamed or removed. The next flush has to sync the log's own files.
     pub(crate) fn note_changed_names(&self) {
+        self.note_added_files();
+        self.unsynced.beyond_journal.store(true, Ordering::Release);
+    }
+
+    /// A roll has created files. Flushes may still take the journal, whose replay creates a missing
+    /// segment.
+    pub(crate) fn note_added_files(&self) {
         self.unsynced.files.store(true, Ordering::Release);
+    }
+
+    pub(crate) fn needs_own_sync(&self) -> bool {
+        self.unsynced.beyond_journal.load(Ordering::Acquire)
+    }
+
+    /// Runs a sync of the log's own files and names. A change during it needs another one.
+    pub(crate) fn sync_own<E>(&self, sync: impl FnOnce() -> Result<(), E>) -> Result<(), E> {
+        let was_needed = self.unsynced.beyond_journal.swap(false, Ordering::AcqRel);
+        sync().inspect_err(|_| {
+            _ = self.unsynced.beyond_journal.fetch_or(was_needed, Ordering::AcqRel)
+        })
     }
 
     pub(crate) fn has_unsynced_names(&self) -> bool {
@@ -160,9 +182,9 @@ impl LogFolder {
 
     /// Nothing is known to be on disk.
     pub(crate) fn distrust_names(&self) {
-        self.unsynced.files.store(true, Ordering::Release);
         self.unsynced.folder.store(true, Ordering::Release);
         self.unsynced.topic_id.store(self.topic_id().is_some(), Ordering::Release);
+        self.note_changed_names();
     }
 
     /// To be called before the segments are synced: recovery refuses records without a topic ID.

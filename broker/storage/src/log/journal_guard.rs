@@ -36,7 +36,7 @@ impl JournalGuard {
         Ok(last_lap)
     }
 
-    /// Retires the entries of closed segments, which get no new ones. The log's commits continue.
+    /// Retires the entries of flushed, closed segments, which get no new ones. Commits continue.
     pub(crate) fn retire_closed(
         &self,
         dir: &Arc<LogDir>,

@@ -64,11 +64,14 @@ impl SegmentList {
 pub(crate) struct SegmentWriter {
     folder: Arc<LogFolder>,
     list: Arc<SegmentList>,
+    /// The list before the last [`SegmentWriter::add`], if nothing else has changed since. The next
+    /// one reuses it, so that a roll does not copy all segments.
+    previous: Option<Arc<Vec<Arc<Segment>>>>,
 }
 
 impl SegmentWriter {
     pub(crate) fn new(folder: Arc<LogFolder>, list: Arc<SegmentList>) -> Self {
-        Self { folder, list }
+        Self { folder, list, previous: None }
     }
 
     pub(crate) fn list(&self) -> &SegmentList {
@@ -77,6 +80,7 @@ impl SegmentWriter {
 
     fn store(&mut self, segments: Vec<Arc<Segment>>) {
         self.list.segments.store(Arc::new(segments));
+        self.previous = None;
     }
 
     /// Creates a segment after the active one and makes it active.
@@ -87,10 +91,12 @@ impl SegmentWriter {
         now_ms: i64,
     ) -> Result<Arc<Segment>, StorageError> {
         let segment = Arc::new(self.create(config, base_offset, now_ms)?);
-        self.folder.note_changed_names();
-        let mut segments = self.list.load().as_ref().clone();
+        self.folder.note_added_files();
+        // A reader may still have the previous list.
+        let mut segments = self.previous.take().and_then(Arc::into_inner).unwrap_or_default();
+        segments.extend_from_slice(self.list.load().get(segments.len()..).unwrap_or_default());
         segments.push(segment.clone());
-        self.store(segments);
+        self.previous = Some(self.list.segments.swap(Arc::new(segments)));
         Ok(segment)
     }
 

@@ -9,8 +9,11 @@
 //! *flushed* when they are on disk in either place, and *synced* when they are so in their segment.
 //! A folder's *names* are its directory entries.
 
+mod unflushed;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Instant;
 
 use arc_swap::ArcSwap;
 use parking_lot::{Mutex, MutexGuard};
@@ -19,15 +22,16 @@ use super::flush_request::FlushRequest;
 use super::folder::LogFolder;
 use super::leader_epoch_cache::LeaderEpochCache;
 use super::producers::snapshot::snapshot_file;
-use super::segments::SegmentList;
+use super::segments::{SegmentList, segments_from};
 use super::writer::LogWriter;
 use crate::disk::files::{BegunSync, Syncing};
 use crate::error::StorageError;
 use crate::journal::JournaledSegment;
-use crate::journal::format::{COMMIT_BYTES_MAX, CommitBuffer, EntryPlace};
-use crate::journal::policy::{DiskSpeed, FlushHistory};
+use crate::journal::format::{COMMIT_BYTES_MAX, CommitBuffer};
+use crate::journal::speed::{DiskSpeed, FlushHistory};
 use crate::offsets::{LogOffsets, OffsetTracker};
 use crate::segment::Segment;
+use unflushed::{FlushedPosition, SegmentEnd, UnflushedBatches};
 
 /// Called with the offset up to which the log is on disk, each time it moves forward. Runs on a
 /// flusher thread; must be quick and must not call back into
@@ -37,23 +41,6 @@ pub type FlushListener = Arc<dyn Fn(i64) + Send + Sync>;
 /// A log with more new bytes than this syncs its own file, whatever the disk: it could wait for
 /// ever for a commit with room.
 const JOURNALED_BYTES_MAX: u64 = COMMIT_BYTES_MAX as u64 / 2;
-
-/// How much of the active segment is on disk, with all segments before it.
-#[derive(Clone, Copy, Debug)]
-struct FlushedPosition {
-    base_offset: i64,
-    size: u64,
-    /// How often the log had been truncated. The position is void after another truncation.
-    truncations: u64,
-}
-
-impl FlushedPosition {
-    /// The end of the last segment, for a flush that begins now.
-    fn end_of(segments: &[Arc<Segment>], before: &LogOffsets) -> Option<Self> {
-        let (active, truncations) = (segments.last()?, before.truncations);
-        Some(Self { base_offset: active.base_offset(), size: active.size(), truncations })
-    }
-}
 
 pub(crate) struct LogSync {
     folder: Arc<LogFolder>,
@@ -85,7 +72,9 @@ pub(crate) struct BegunFlush<'a> {
 /// A flush that ends when a commit of the journal is on disk.
 pub(crate) struct JournaledFlush<'a> {
     log: &'a LogSync,
-    pub journaled: JournaledSegment,
+    /// The segment that a roll has closed, if it has new batches too.
+    closed: Option<JournaledSegment>,
+    active: JournaledSegment,
     end: FlushedPosition,
     flushing: MutexGuard<'a, Option<FlushedPosition>>,
     /// The newest lap (one filling of a journal file) with batches of this log. Holding it keeps
@@ -174,6 +163,7 @@ impl LogSync {
             let before = self.offsets.get();
             let segments = self.segments.load_full();
             let end = FlushedPosition::end_of(&segments, &before);
+            let began = Instant::now();
             self.sync_files(&segments, before.synced).inspect_err(|error| {
                 // Only a file that could not be opened may be tried again. After a failed sync,
                 // even on a full disk, we do not know what is on disk.
@@ -181,6 +171,11 @@ impl LogSync {
                     self.folder.dir().fail(error);
                 }
             })?;
+            if let Some(bytes) = flushing.zip(end).and_then(|(start, end)| end.bytes_since(&start))
+                && self.history.lock().syncs_itself()
+            {
+                self.folder.dir().journal().note_own_sync(bytes, began..Instant::now());
+            }
             *flushing = end;
             self.note_synced(&before)
         };
@@ -212,7 +207,7 @@ impl LogSync {
         let before = self.offsets.get();
         let segments = self.segments.load_full();
         let end = FlushedPosition::end_of(&segments, &before);
-        let unsynced = segments.iter().filter(|segment| segment.needs_sync(before.synced));
+        let unsynced = unsynced_segments(&segments, before.synced);
         let files = unsynced.map(|segment| (segment.clone(), segment.file().begin_sync()));
         let files = files.collect();
         // Counts the folder's names as synced from now on; `BegunFlush::abort` takes that back.
@@ -221,7 +216,7 @@ impl LogSync {
     }
 
     /// Copies the batches that are not on disk into a commit of the journal. They must directly
-    /// follow what is on disk, in a file whose name is on disk.
+    /// follow what is on disk, in the same segment or in the next one.
     pub(crate) fn offer_to_journal(
         &self,
         commit: &mut CommitBuffer,
@@ -237,37 +232,33 @@ impl LogSync {
         let last_lap = self.folder.journal_guard().try_enter()?;
         self.folder.check_usable().ok()?;
         let before = self.offsets.get();
-        let (segment, start) = (self.segments.active(), (*flushing)?);
-        let is_current =
-            start.truncations == before.truncations && start.base_offset == segment.base_offset();
-        if !is_current || self.folder.has_unsynced_names() {
+        let batches = UnflushedBatches::behind((*flushing)?, &self.segments.load(), &before)?;
+        // After the batches were found, so that an append which failed before them is noticed.
+        if self.folder.needs_own_sync() {
             return None;
         }
-        if before.flushed == before.end {
+        if before.flushed == before.end && !batches.has_rolled {
             return Some(JournalOffer::NothingNew);
         }
-        let (size, end_offset) = {
-            let state = segment.state().read();
-            (state.size, state.end_offset)
-        };
-        let length = size.checked_sub(start.size)?;
-        if self.history.lock().prefers_own_sync(length, disk) || length > JOURNALED_BYTES_MAX {
+        let bytes = batches.bytes();
+        if self.history.lock().prefers_own_sync(bytes, disk) || bytes > JOURNALED_BYTES_MAX {
             return None;
         }
-        let place = EntryPlace {
-            folder_name: self.folder.path().file_name()?.to_str()?,
-            topic_id: self.folder.topic_id().unwrap_or_default(),
-            base_offset: start.base_offset,
-            position: start.size,
-            end_offset,
-        };
-        let read = |batches: &mut [u8]| segment.file().read_exact_at(batches, start.size);
-        if !commit.add(&place, usize::try_from(length).ok()?, read).ok()? {
+        let open_folder = || self.folder.file_system().open_folder(self.folder.path());
+        let new_in = batches.has_rolled.then(open_folder).transpose().ok()?.map(Arc::new);
+        if !batches.add_to(commit, &self.folder).ok()? {
             return Some(JournalOffer::NoRoom);
         }
-        let journaled = JournaledSegment { segment, offsets: self.offsets.clone(), before };
-        let end = FlushedPosition { size, ..start };
-        Some(JournalOffer::Taken(JournaledFlush { log: self, journaled, end, flushing, last_lap }))
+        let journaled = |end: SegmentEnd, new_in| JournaledSegment {
+            segment: end.segment,
+            new_in,
+            offsets: self.offsets.clone(),
+            before,
+        };
+        let closed = batches.closed.map(|closed| journaled(closed, None));
+        let (active, end) = (journaled(batches.active, new_in), batches.end);
+        let flush = JournaledFlush { log: self, closed, active, end, flushing, last_lap };
+        Some(JournalOffer::Taken(flush))
     }
 
     /// Whether a flush has anything to sync.
@@ -289,11 +280,15 @@ impl LogSync {
 
     /// Syncs the segments that have records beyond offset `synced`, and their names.
     fn sync_files(&self, segments: &[Arc<Segment>], synced: i64) -> Result<(), StorageError> {
+        self.folder.sync_own(|| self.sync_in_order(segments, synced))
+    }
+
+    fn sync_in_order(&self, segments: &[Arc<Segment>], synced: i64) -> Result<(), StorageError> {
         // The topic ID goes first, unless no file can be opened: only a sync of the segments lets
         // them be closed, so every flush would fail for good.
         let topic_id = self.folder.sync_topic_id();
         topic_id.or_else(|error| if error.is_too_many_open() { Ok(()) } else { Err(error) })?;
-        for segment in segments.iter().filter(|segment| segment.needs_sync(synced)) {
+        for segment in unsynced_segments(segments, synced) {
             segment.sync_data().map_err(segment.error("flush"))?;
         }
         self.folder.sync_topic_id()?;
@@ -375,6 +370,15 @@ impl LogSync {
     }
 }
 
+/// The segments that a flush has to sync, if the log is synced up to offset `synced`. That includes
+/// the one which ends there, since a failed append may have changed it.
+fn unsynced_segments(
+    segments: &[Arc<Segment>],
+    synced: i64,
+) -> impl Iterator<Item = &Arc<Segment>> {
+    segments_from(segments, synced - 1).iter().filter(move |segment| segment.needs_sync(synced))
+}
+
 impl BegunFlush<'_> {
     /// The volume was synced. Returns whether that holds for this log's files.
     pub(crate) fn end_syncs(&self) -> bool {
@@ -395,17 +399,21 @@ impl BegunFlush<'_> {
 }
 
 impl JournaledFlush<'_> {
+    pub(crate) fn segments(&self) -> impl Iterator<Item = &JournaledSegment> {
+        self.closed.iter().chain([&self.active])
+    }
+
     /// The commit may have reached this lap, whether it succeeded or not.
     pub(crate) fn note_lap(&mut self, lap: u64) {
         *self.last_lap = lap.max(*self.last_lap);
-        self.journaled.segment.note_lap(lap);
+        self.segments().for_each(|journaled| journaled.segment.note_lap(lap));
     }
 
     /// The commit is on disk. Returns the flushed offset, for [`LogSync::notify`], which has to
     /// wait until all flushes of the commit have ended.
     pub(crate) fn end(mut self) -> i64 {
         *self.flushing = Some(self.end);
-        self.log.offsets.note_journaled(&self.journaled.before).flushed
+        self.log.offsets.note_journaled(&self.active.before).flushed
     }
 }
 

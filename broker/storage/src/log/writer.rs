@@ -113,7 +113,7 @@ impl LogWriter {
 
     fn take_snapshot(&mut self, end_offset: i64) -> Result<(), StorageError> {
         if self.producers.take_snapshot(end_offset)? {
-            self.folder.note_changed_names();
+            self.folder.note_added_files();
         }
         Ok(())
     }

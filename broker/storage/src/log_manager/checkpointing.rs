@@ -31,9 +31,7 @@ impl LogManager {
         for dir in self.dirs.iter().filter(|dir| dir.is_responsive()) {
             // A directory that fails reports that by itself.
             if dir.retire_journal_gently(u64::MAX).is_ok() {
-                dir.journal().shrink();
-                // A write error pauses the journal. Each checkpoint gives it another try.
-                dir.journal().resume();
+                dir.journal().note_checkpoint();
             }
         }
     }

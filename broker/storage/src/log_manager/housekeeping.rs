@@ -43,7 +43,7 @@ impl LogManager {
             if is_crowded || is_too_large || dir.space().is_short() {
                 // A directory that fails reports that by itself.
                 let _ = dir.empty_journal();
-                dir.journal().shrink();
+                dir.journal().give_back_space(dir.space().is_short());
             }
         }
         let mut retention_failure = None;

@@ -3,10 +3,26 @@
 //! The index of the active segment is also in memory, and its file may lag behind. The index of a
 //! closed segment is only in its file and is searched there, so that a broker with many segments
 //! needs no memory for them.
+//!
+//! The index of a closed segment is synced by the next checkpoint. Many logs may roll before that,
+//! so its file does not stay open as other files with unsynced data do. Instead, a checksum shows
+//! whether a write was lost while it was closed.
 
+use std::fs::File;
 use std::io;
+use std::sync::{Arc, Weak};
+
+use ottla_protocol::crc32c;
 
 use crate::disk::files::DataFile;
+
+/// What was written to a file that may be closed before it is synced.
+#[derive(Debug)]
+struct SealedContent {
+    /// As long as this is open, its sync reports lost writes.
+    handle: Weak<File>,
+    crc: u32,
+}
 
 /// Entries of `N` bytes. `memory` is `None` if all of them are in the file.
 #[derive(Debug)]
@@ -17,6 +33,7 @@ pub struct IndexFile<const N: usize> {
     count: usize,
     /// Entries in the file.
     written: usize,
+    sealed: Option<SealedContent>,
 }
 
 impl<const N: usize> IndexFile<N> {
@@ -24,7 +41,7 @@ impl<const N: usize> IndexFile<N> {
     pub fn open(file: DataFile) -> io::Result<Self> {
         let length = usize::try_from(file.length()?).unwrap_or(usize::MAX);
         let count = length / N;
-        Ok(Self { file, memory: None, count, written: count })
+        Ok(Self { file, memory: None, count, written: count, sealed: None })
     }
 
     pub fn file(&self) -> &DataFile {
@@ -80,11 +97,26 @@ impl<const N: usize> IndexFile<N> {
         if self.memory.is_some() {
             return Ok(());
         }
-        let mut bytes = vec![0; self.count * N];
-        self.file.read_exact_at(&mut bytes, 0)?;
+        let bytes = self.read_all()?;
         let (entries, _) = bytes.as_chunks::<N>();
         self.memory = Some(entries.to_vec());
+        if self.sealed.take().is_some() {
+            // The entries may not be on disk, and the file may have been closed.
+            self.written = 0;
+        }
         Ok(())
+    }
+
+    fn read_all(&self) -> io::Result<Vec<u8>> {
+        let mut bytes = vec![0; self.count * N];
+        let length = self.file.read_at(&mut bytes, 0)?;
+        match &self.sealed {
+            Some(sealed) if length < bytes.len() || crc32c::checksum(&bytes) != sealed.crc => {
+                Err(io::Error::other("an index differs from what was written to it"))
+            }
+            None if length < bytes.len() => Err(io::ErrorKind::UnexpectedEof.into()),
+            _ => Ok(bytes),
+        }
     }
 
     /// Adds an entry in memory. The index must have been loaded.
@@ -112,7 +144,12 @@ impl<const N: usize> IndexFile<N> {
     pub(crate) fn seal(&mut self) -> io::Result<()> {
         self.write()?;
         self.file.set_length((self.count * N) as u64)?;
-        self.memory = None;
+        let handle = Arc::downgrade(&self.file.handle()?);
+        if let Some(memory) = self.memory.take() {
+            let crc = crc32c::checksum(memory.as_flattened());
+            self.sealed = Some(SealedContent { handle, crc });
+            self.file.allow_closing();
+        }
         Ok(())
     }
 
@@ -121,12 +158,17 @@ impl<const N: usize> IndexFile<N> {
         if let Some(memory) = &mut self.memory {
             memory.truncate(count);
         }
+        self.sealed = None;
         self.count = self.count.min(count);
         self.written = self.written.min(count);
         self.file.set_length((self.written * N) as u64)
     }
 
     pub fn sync(&self) -> io::Result<()> {
-        self.file.sync_data()
+        self.file.sync_data()?;
+        match &self.sealed {
+            Some(sealed) if sealed.handle.strong_count() == 0 => self.read_all().map(drop),
+            _ => Ok(()),
+        }
     }
 }

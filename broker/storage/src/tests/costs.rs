@@ -1,4 +1,5 @@
-//! Work on many logs must not visit or list all logs for each of them.
+//! Work on many logs must not visit or list all logs for each of them. Nor must work on a
+//! log's end visit all its segments.
 
 use ottla_common::types::{BrokerId, TopicId};
 
@@ -65,4 +66,28 @@ fn a_round_of_compaction_writes_each_checkpoint_once() {
     manager.close(1);
     let manager = LogManager::open(config(), NOW_MS).unwrap();
     assert!(manager.logs().iter().all(|log| log.offsets().cleaned == 2));
+}
+
+#[test]
+fn appends_rolls_and_flushes_do_not_visit_old_segments() {
+    let fixture = Fixture::new(LogConfig { segment_bytes: 200, ..LogConfig::default() });
+    let log = Arc::new(fixture.open());
+    let write = |log: &Log| {
+        for _ in 0..5 {
+            append(log, plain(1, NOW_MS)).unwrap();
+            log.flush().unwrap();
+        }
+    };
+    write(&log);
+    let (of_reader, same) = (log.segments().load_full(), log.clone());
+    let oldest = of_reader[0].state().write();
+    let writer = std::thread::spawn(move || write(&same));
+    let started = std::time::Instant::now();
+    while !writer.is_finished() {
+        assert!(started.elapsed().as_secs() < 60, "the writer waits for the oldest segment");
+        std::thread::sleep(std::time::Duration::from_millis(1));
+    }
+    drop(oldest);
+    assert_eq!((of_reader.len(), log.segments().load().len()), (5, 10));
+    assert_eq!(offsets_of(&log), (0..10).collect::<Vec<_>>());
 }

@@ -8,7 +8,7 @@ use crate::flush::journal_committer::JournalCommitter;
 use crate::log_manager::{LogManager, LogManagerConfig};
 
 const JOURNAL_BYTES_MAX: u64 = 256 * 1024;
-const SEGMENT: &str = "t-0/00000000000000000000.log";
+pub(super) const SEGMENT: &str = "t-0/00000000000000000000.log";
 
 pub(super) fn config(dir: &Path, file_system: FileSystem) -> LogManagerConfig {
     let config = LogManagerConfig::new(vec![dir.to_owned()], BrokerId(1));
@@ -62,14 +62,18 @@ impl Journaled {
         self.manager.dirs()[0].journal().maintain().unwrap();
     }
 
-    fn write(&self, partition: i32, timestamp: i64) {
+    pub(crate) fn grow(&self) {
+        self.manager.dirs()[0].journal().grow();
+    }
+
+    pub(crate) fn write(&self, partition: i32, timestamp: i64) {
         append(&self.log(partition), plain(2, timestamp)).unwrap();
         self.commit(&[partition]);
     }
 }
 
 /// Three empty logs and a journal that is ready.
-fn start() -> (tempfile::TempDir, Arc<Faults>, Journaled) {
+pub(super) fn start() -> (tempfile::TempDir, Arc<Faults>, Journaled) {
     let (dir, faults) = (folder(), Arc::new(Faults::default()));
     let broker = Journaled::open(dir.path(), FileSystem::with_hook(faults.clone()));
     (0..3).for_each(|partition| broker.create(partition));
@@ -78,7 +82,7 @@ fn start() -> (tempfile::TempDir, Arc<Faults>, Journaled) {
     (dir, faults, broker)
 }
 
-fn journal_syncs(faults: &Faults) -> usize {
+pub(super) fn journal_syncs(faults: &Faults) -> usize {
     let syncs = |name| faults.count(FileOperation::SyncData, name);
     syncs("journal.a") + syncs("journal.b")
 }
@@ -91,15 +95,18 @@ fn journal_bytes(dir: &Path) -> u64 {
     ["journal.a", "journal.b"].map(|name| dir.join(name).metadata().unwrap().len()).iter().sum()
 }
 
-/// Fills both files several times.
+/// Fills both files several times, faster than they are retired.
 fn fill(broker: &Journaled) {
-    for round in 0..200 {
+    for round in 1..=200 {
         broker.write(round % 3, NOW_MS);
-        broker.maintain();
+        broker.grow();
+        if round % 50 == 0 {
+            broker.maintain();
+        }
     }
 }
 
-fn reopened_end(dir: &Path) -> i64 {
+pub(super) fn reopened_end(dir: &Path) -> i64 {
     Journaled::open(dir, FileSystem::real()).log(0).log_end_offset()
 }
 
@@ -114,7 +121,7 @@ fn after_a_power_cut() -> tempfile::TempDir {
 }
 
 /// Runs a broker on the directory that does not know the journal.
-fn without_the_journal(dir: &Path, run: impl FnOnce(Journaled)) {
+pub(super) fn without_the_journal(dir: &Path, run: impl FnOnce(Journaled)) {
     let names = ["journal.a", "journal.b"].map(|name| dir.join(name));
     let kept = names.clone().map(|path| std::fs::read(path).unwrap());
     names.iter().for_each(|path| std::fs::remove_file(path).unwrap());
@@ -137,13 +144,11 @@ fn one_sync_flushes_many_logs() {
 }
 
 #[test]
-fn large_writes_and_new_segments_are_synced_in_their_own_files() {
+fn a_large_write_is_synced_in_its_own_file() {
     let (_dir, faults, broker) = start();
-    let log = broker.log(0);
-    append(&log, records(BatchOptions::default(), 1, NOW_MS, 11_900)).unwrap();
+    append(&broker.log(0), records(BatchOptions::default(), 1, NOW_MS, 9_000)).unwrap();
     broker.commit(&[0]);
-    broker.write(0, NOW_MS);
-    assert_eq!((log.segments().load().len(), journal_syncs(&faults)), (2, 0));
+    assert_eq!((journal_syncs(&faults), faults.count(FileOperation::SyncData, ".log")), (0, 1));
     broker.write(0, NOW_MS);
     assert_eq!(journal_syncs(&faults), 1);
 }
@@ -350,18 +355,76 @@ fn retiring_does_not_open_a_segment_that_its_log_has_synced() {
 }
 
 #[test]
-fn the_files_grow_to_their_limit_and_shrink_when_the_broker_is_quiet() {
+fn the_files_grow_to_their_limit_and_shrink_when_the_broker_has_long_been_quiet() {
     let (dir, _, broker) = start();
     let smallest = journal_bytes(dir.path());
     fill(&broker);
     assert_eq!(journal_bytes(dir.path()), JOURNAL_BYTES_MAX);
     broker.manager.checkpoint();
-    assert_eq!(journal_bytes(dir.path()), JOURNAL_BYTES_MAX, "the load needed all of it");
     for _ in 0..4 {
+        assert_eq!(journal_bytes(dir.path()), JOURNAL_BYTES_MAX, "a short quiet changes nothing");
         broker.write(0, NOW_MS);
         broker.manager.checkpoint();
     }
+    broker.manager.checkpoint();
     assert_eq!(journal_bytes(dir.path()), smallest);
+}
+
+#[test]
+fn a_load_that_one_file_holds_lets_no_file_grow() {
+    let (dir, _, broker) = start();
+    let smallest = journal_bytes(dir.path());
+    for round in 0..30 {
+        broker.write(round % 3, NOW_MS);
+        broker.grow();
+        if round % 3 == 2 {
+            broker.manager.checkpoint();
+        }
+    }
+    assert_eq!(journal_bytes(dir.path()), smallest);
+}
+
+#[test]
+fn commits_only_overwrite_what_was_written_and_synced_before() {
+    /// Counts the syncs of a file of the journal that has grown, and checks that it grew by zeros.
+    #[derive(Debug, Default)]
+    struct Growth(Mutex<(std::collections::HashMap<PathBuf, usize>, usize)>);
+    impl FaultHook for Growth {
+        fn before(&self, operation: FileOperation, path: &Path, _: usize) -> Verdict {
+            if operation == FileOperation::SyncData && path.file_stem() == Some("journal".as_ref())
+            {
+                let (bytes, (lengths, steps)) = (std::fs::read(path).unwrap(), &mut *self.0.lock());
+                let new = &bytes[lengths.insert(path.to_owned(), bytes.len()).unwrap_or(0)..];
+                assert!(new.iter().all(|byte| *byte == 0), "a commit has extended {path:?}");
+                *steps += usize::from(!new.is_empty());
+            }
+            Verdict::Proceed
+        }
+    }
+    let (dir, growth) = (folder(), Arc::new(Growth::default()));
+    let broker = Journaled::open(dir.path(), FileSystem::with_hook(growth.clone()));
+    (0..3).for_each(|partition| broker.create(partition));
+    broker.maintain();
+    fill(&broker);
+    assert_eq!(journal_bytes(dir.path()), JOURNAL_BYTES_MAX);
+    let steps = growth.0.lock().1;
+    fill(&broker);
+    assert!(steps > 2 && growth.0.lock().1 == steps, "the files are kept");
+}
+
+#[test]
+fn a_file_that_cannot_grow_keeps_its_commits_and_logs_sync_their_own_files() {
+    let (dir, faults, broker) = start();
+    let smallest = journal_bytes(dir.path());
+    // Both files are full then.
+    (0..8).for_each(|_| broker.write(0, NOW_MS));
+    faults.cut_short("journal.a", 4096, io::ErrorKind::StorageFull);
+    broker.write(1, NOW_MS);
+    assert_eq!((broker.log(1).offsets().synced, journal_bytes(dir.path())), (2, smallest));
+    assert!(broker.manager.has_online_dir());
+    drop(broker);
+    std::fs::write(dir.path().join(SEGMENT), b"").unwrap();
+    assert_eq!(reopened_end(dir.path()), 16);
 }
 
 #[test]
@@ -403,6 +466,10 @@ fn the_journal_shrinks_when_records_are_refused_although_the_volume_has_room() {
 #[test]
 fn many_small_entries_end_a_lap_before_its_file_is_full() {
     let (_dir, faults, broker) = start();
+    fill(&broker);
+    broker.manager.checkpoint();
+    (0..3).for_each(|partition| broker.log(partition).set_config(Arc::default()));
+    faults.calls.lock().clear();
     for _ in 0..22 {
         for partition in 0..3 {
             append(&broker.log(partition), plain(1, NOW_MS)).unwrap();
@@ -415,7 +482,7 @@ fn many_small_entries_end_a_lap_before_its_file_is_full() {
 }
 
 #[test]
-fn a_checkpoint_syncs_one_segment_at_a_time_between_commits_and_a_truncation_all_at_once() {
+fn a_checkpoint_syncs_single_segments_between_commits_and_a_truncation_all_at_once() {
     /// Commits before each sync of a segment.
     #[derive(Default)]
     struct BusyProducer(Mutex<Option<Box<dyn Fn() + Send>>>, Faults);
@@ -438,7 +505,8 @@ fn a_checkpoint_syncs_one_segment_at_a_time_between_commits_and_a_truncation_all
     broker.maintain();
     let (log_dir, same) = (broker.manager.dirs()[0].clone(), broker.clone());
     let syncs_of = |retire: &dyn Fn()| {
-        (0..5).for_each(|partition| broker.write(partition, NOW_MS));
+        (0..5).for_each(|partition| _ = append(&broker.log(partition), plain(2, NOW_MS)).unwrap());
+        broker.commit(&[0, 1, 2, 3, 4]);
         hook.1.calls.lock().clear();
         retire();
         let count = |operation, suffix| hook.1.count(operation, suffix);
@@ -449,6 +517,17 @@ fn a_checkpoint_syncs_one_segment_at_a_time_between_commits_and_a_truncation_all
     *hook.0.lock() = None;
     let (_, volume_syncs) = syncs_of(&|| broker.log(0).truncate_to(0).unwrap());
     assert_eq!(volume_syncs, usize::from(log_dir.syncing(5) == Syncing::Later));
+}
+
+#[test]
+fn commits_keep_a_file_while_a_checkpoint_retires_two_laps() {
+    let (_dir, faults, broker) = start();
+    (0..5).for_each(|_| broker.write(0, NOW_MS));
+    // The checkpoint ends while it retires the first lap.
+    faults.fail(FileOperation::SyncData, ".log", io::ErrorKind::Other);
+    assert!(broker.manager.dirs()[0].journal().retire_gently(u64::MAX).is_err());
+    broker.write(1, NOW_MS);
+    assert_eq!(journal_syncs(&faults), 6);
 }
 
 #[test]
@@ -485,15 +564,14 @@ fn compaction_retires_only_laps_with_its_own_segments_and_never_syncs_the_volume
 }
 
 #[test]
-fn a_full_lap_is_retired_at_once() {
+fn a_lap_is_retired_when_its_file_is_full() {
     let (_dir, faults, broker) = start();
-    let journal = broker.manager.dirs()[0].journal();
-    // One file and a little of the other.
-    (0..36).for_each(|round| broker.write(round % 3, NOW_MS));
-    assert!(journal.needs_attention() && journal.plan_maintenance(std::time::Instant::now()));
+    (0..4).for_each(|round| broker.write(round % 3, NOW_MS));
+    broker.maintain();
+    assert_eq!(faults.count(FileOperation::SyncData, ".log"), 0);
+    broker.write(0, NOW_MS);
     broker.maintain();
     assert_eq!(faults.count(FileOperation::SyncData, ".log"), 3);
-    assert!(!journal.needs_attention());
 }
 
 #[test]

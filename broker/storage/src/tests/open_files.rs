@@ -143,3 +143,36 @@ fn logs_are_flushed_when_too_many_files_have_unsynced_data() {
     manager.flusher().stop();
     assert!(few.iter().chain(&many).all(|log| log.flushed_offset() == 1));
 }
+
+/// Many closed segments whose batches are on disk, before any checkpoint.
+fn rolled_log(fixture: &Fixture) -> Log {
+    let log = fixture.open();
+    for _ in 0..100 {
+        append(&log, plain(1, NOW_MS)).unwrap();
+        log.flush().unwrap();
+    }
+    need_others(fixture);
+    log
+}
+
+#[test]
+fn the_indexes_of_closed_segments_do_not_stay_open_until_the_checkpoint_syncs_them() {
+    let (fixture, faults) = Fixture::with_faults(small_segments());
+    let log = rolled_log(&fixture);
+    let closed = log.segments().load().len() - 1;
+    assert!(closed > 20 && fixture.file_system.open_count() < 10);
+    assert_eq!(log.prepare_checkpoint().unwrap(), 100);
+    assert_eq!(faults.count(FileOperation::SyncData, "index"), 2 * closed);
+}
+
+#[test]
+fn a_write_that_was_lost_while_an_index_was_closed_fails_the_checkpoint() {
+    for left in [&[0; 12][..], &[]] {
+        let fixture = Fixture::new(small_segments());
+        let log = rolled_log(&fixture);
+        std::fs::write(fixture.path("00000000000000000000.timeindex"), left).unwrap();
+        let error = log.prepare_checkpoint().unwrap_err().to_string();
+        assert!(error.contains("differs from what was written"), "{error}");
+        assert_eq!(log.offsets().recovery_point, 0);
+    }
+}

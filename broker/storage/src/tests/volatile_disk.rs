@@ -1,6 +1,7 @@
 //! A disk with a volatile cache, for tests that cut the power between any two calls. It remembers
 //! the content of each file and the names in each folder at their last sync, and makes copies of a
-//! directory as a power cut might leave it.
+//! directory as a power cut might leave it. New blocks of a journal file that were not written yet
+//! may show the commits of an earlier journal.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs::File;
@@ -51,6 +52,8 @@ impl Node {
 pub(crate) struct VolatileDisk {
     contents: HashMap<u64, (Node, Vec<u8>)>,
     names: HashMap<u64, (Node, BTreeMap<String, Node>)>,
+    /// What free blocks hold.
+    pub stale_journal: Vec<u8>,
 }
 
 impl VolatileDisk {
@@ -91,13 +94,14 @@ impl VolatileDisk {
                 std::fs::create_dir(to.join(&name)).unwrap();
                 self.copy_folder(&node, &to.join(name), random);
             } else {
-                std::fs::write(to.join(name), self.surviving(&node, random)).unwrap();
+                let stale = if name.starts_with("journal") { &self.stale_journal[..] } else { &[] };
+                std::fs::write(to.join(name), self.surviving(&node, stale, random)).unwrap();
             }
         }
     }
 
     /// The synced content, the cached one, or a mix of their sectors with any length in between.
-    fn surviving(&self, file: &Node, random: &mut fastrand::Rng) -> Vec<u8> {
+    fn surviving(&self, file: &Node, stale: &[u8], random: &mut fastrand::Rng) -> Vec<u8> {
         let mut bytes = self.contents.get(&file.inode()).map(|it| it.1.clone()).unwrap_or_default();
         let cached = file.content();
         match random.u8(0..4) {
@@ -106,6 +110,7 @@ impl VolatileDisk {
             _ => {}
         }
         let length = random.usize(bytes.len().min(cached.len())..=bytes.len().max(cached.len()));
+        bytes.extend(stale.iter().cycle().take(length.saturating_sub(bytes.len())));
         bytes.resize(length, 0);
         for (old, new) in bytes.chunks_mut(SECTOR_BYTES).zip(cached.chunks(SECTOR_BYTES)) {
             let count = old.len().min(new.len());
