@@ -333,7 +333,7 @@ fn gauges(pages: &BrokerPages) -> Vec<GaugeFigure> {
     let offline = all.filter(|partition| partition.leader.is_none()).count();
     let dirs = parts.replicas.logs().dirs();
     let is_controller = image.controller == Some(parts.broker_id);
-    let size: u64 = held.iter().map(|partition| partition.figures().size_bytes).sum();
+    let size: u64 = held.iter().map(|partition| partition.figures().size_bytes()).sum();
     let registered = pages.broker_epoch.borrow().is_some();
     vec![
         (
@@ -394,7 +394,7 @@ fn partitions(parts: &Parts) -> Vec<PartitionFigures> {
                 let last_stable_offset = partition.last_stable_offset();
                 partition.high_watermark().saturating_sub(last_stable_offset)
             },
-            size_bytes: partition.figures().size_bytes,
+            size_bytes: partition.figures().size_bytes(),
         })
         .collect();
     // Every scrape then omits the same partitions if there are too many.

@@ -14,7 +14,7 @@ use tokio::time::MissedTickBehavior;
 
 use crate::history::{History, NotedChange, ReplicaKey, UncommittedTail, now_ms};
 use crate::metrics::Metrics;
-use crate::replication::partition::{LogFigures, Partition};
+use crate::replication::partition::Partition;
 use crate::replication::replica_manager::ReplicaManager;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
@@ -66,7 +66,8 @@ pub(crate) fn sample(history: &History, partition: &Partition) {
     let is_leader = partition.is_leader();
     let mut replica = history.replicas.entry(key_of(partition)).or_default();
     // Under the entry's lock, so that concurrent samples are in order.
-    let LogFigures { offsets, size_bytes, .. } = partition.figures();
+    let figures = partition.figures();
+    let (offsets, size_bytes) = (figures.offsets, figures.size_bytes());
     let now_ms = now_ms();
     replica.high_watermarks.note(now_ms, offsets.high_watermark);
     replica.sizes.note(now_ms, i64::try_from(size_bytes).unwrap_or(i64::MAX));

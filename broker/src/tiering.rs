@@ -176,7 +176,7 @@ impl Tiering {
         let uploads = self.service().is_some_and(|service| service.uploads(partition));
         TopicTiers {
             partitions: 1,
-            local_bytes: figures.size_bytes,
+            local_bytes: figures.size_bytes(),
             remote_bytes: pointer.map_or(0, |pointer| pointer.bytes),
             upload_lag_bytes: if uploads { lag } else { 0 },
             ..of_replica

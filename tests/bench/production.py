@@ -17,7 +17,9 @@ The models need root, /dev/fuse, mkfs.ext4 and mkfs.xfs, and 3 GB of memory (`la
 """
 
 import argparse
+import contextlib
 import itertools
+import os
 import signal
 import sys
 import time
@@ -26,7 +28,7 @@ from collections.abc import Callable, Iterator
 from confluent_kafka import Producer
 from figures import spread
 from production_cluster import ROUND_TRIP_MS, TOPIC, cluster, produce
-from production_disks import MKFS, CappedDisk, Disk, SpinningDisk, modelled_image, new_file_system
+from production_disks import MKFS, CappedDisk, Disk, SpinningDisk, in_background, modelled_image, new_file_system
 from steady_jobs import Everything, segments
 from steady_load import measure, measure_disk, processor_ticks, refuse_memory, stolen_since
 
@@ -48,7 +50,7 @@ def highest_rate(ottla: str, disk: Disk, image: str, kind: str, partitions: int,
     yield f"{case}: bytes written for each", result["written"]
 
 
-def steady_rate(ottla: str, image: str, megabytes: int) -> Figures:
+def steady_rate(ottla: str, image: str, megabytes: int, connections: int) -> Figures:
     case = f"ext4, 100 partitions, {megabytes} MB/s"
     with new_file_system(image, "ext4") as folder:
         bare_ms = measure_disk(megabytes, 5, folder)["p99_ms"]
@@ -56,25 +58,25 @@ def steady_rate(ottla: str, image: str, megabytes: int) -> Figures:
         with cluster(ottla, folder=folder) as target:
             target.create(TOPIC, 100)
             for time_span in "the first 12 s", "the next 12 s":
-                result = produce(target, 12, "--rate", megabytes * 1000, "--connections", 4)
+                result = produce(target, 12, "--rate", megabytes * 1000, "--connections", connections)
                 yield f"{case}, {time_span}: p50 ms", result["p50_ms"]
                 yield f"{case}, {time_span}: p99 ms", result["p99_ms"]
                 yield f"{case}, {time_span}: p99 to the bare loop's", result["p99_ms"] / bare_ms
 
 
-def modelled(ottla: str, disk: Disk, steady_mb: int) -> Figures:
+def modelled(ottla: str, disk: Disk, steady_mb: int, steady_connections: int) -> Figures:
     with modelled_image(disk, 3 << 30) as image:
         for kind, partitions, connections in ("xfs", 6, 16), ("ext4", 6, 16), ("xfs", 100, 16), ("xfs", 100, 128):
             yield from highest_rate(ottla, disk, image, kind, partitions, connections)
-        yield from steady_rate(ottla, image, steady_mb)
+        yield from steady_rate(ottla, image, steady_mb, steady_connections)
 
 
 def capped(ottla: str) -> Figures:
-    return modelled(ottla, CappedDisk(), STEADY_MB)
+    return modelled(ottla, CappedDisk(), STEADY_MB, steady_connections=4)
 
 
 def spinning(ottla: str) -> Figures:
-    return modelled(ottla, SpinningDisk(), 10)
+    return modelled(ottla, SpinningDisk(), 10, steady_connections=16)
 
 
 def rolls(ottla: str) -> Figures:
@@ -149,19 +151,36 @@ PARTS: dict[str, Callable[[str], Figures]] = {
 }
 
 
+@contextlib.contextmanager
+def processors_awake() -> Iterator[None]:
+    """Keeps each processor busy at the lowest priority."""
+
+    def spin() -> None:
+        os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))
+        while True:
+            pass
+
+    with contextlib.ExitStack() as stack:
+        for _ in os.sched_getaffinity(0):
+            stack.enter_context(in_background(spin))
+        yield
+
+
 def parsed() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--ottla", required=True, nargs="+", metavar="PATH", help="the program `ottla` of each build")
     parser.add_argument("--parts", nargs="+", choices=PARTS, default=["capped"], help="default: capped")
     parser.add_argument("--rounds", type=int, default=3, help="default: %(default)s")
+    parser.add_argument(
+        "--awake", action="store_true", help="let no processor sleep: the busy host of a virtual machine is slow to wake them"
+    )
     arguments = parser.parse_args()
     refuse_memory(parser)
     return arguments
 
 
-def main() -> None:
-    arguments, ticks = parsed(), processor_ticks()
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
+def measured(arguments: argparse.Namespace) -> dict[str, dict[str, list[float]]]:
+    """The values of all rounds, by figure and build."""
     results: dict[str, dict[str, list[float]]] = {}
     for part, number in itertools.product(arguments.parts, range(arguments.rounds)):
         if part == "lasting" and number > 0:
@@ -170,6 +189,14 @@ def main() -> None:
             for name, value in PARTS[part](ottla):
                 results.setdefault(f"{part}, {name}", {}).setdefault(ottla, []).append(value)
                 print(f"round {number + 1}, {ottla}, {part}, {name} {spread([value])}", flush=True)
+    return results
+
+
+def main() -> None:
+    arguments, ticks = parsed(), processor_ticks()
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
+    with processors_awake() if arguments.awake else contextlib.nullcontext():
+        results = measured(arguments)
     print(f"\nThe host took {stolen_since(ticks):.0%} of the processor time.\n")
     print(f"| figure | {' | '.join(arguments.ottla)} |\n|---|{'---|' * len(arguments.ottla)}")
     for name, builds in results.items():

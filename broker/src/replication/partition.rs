@@ -152,9 +152,16 @@ impl Default for Committed {
 /// What the rest of the broker may know of a replica's log.
 pub struct LogFigures {
     pub offsets: LogOffsets,
-    pub size_bytes: u64,
     pub latest_leader_epoch: Option<i32>,
     pub dir: Arc<LogDir>,
+    log: Arc<Log>,
+}
+
+impl LogFigures {
+    /// Visits every segment.
+    pub fn size_bytes(&self) -> u64 {
+        self.log.size_bytes()
+    }
 }
 
 pub struct PartitionParts {
@@ -237,9 +244,9 @@ impl Partition {
         let log = self.log();
         LogFigures {
             offsets: log.offsets(),
-            size_bytes: log.size_bytes(),
             latest_leader_epoch: log.latest_leader_epoch(),
             dir: log.dir().clone(),
+            log,
         }
     }
 

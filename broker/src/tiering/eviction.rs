@@ -46,7 +46,7 @@ fn lacks_room(service: &Service, partition: &Partition) -> bool {
 pub(super) fn is_urgent(service: &Service, partition: &Partition) -> bool {
     partition.tiering().is_enabled
         && lacks_room(service, partition)
-        && partition.figures().size_bytes >= URGENT_BYTES_MIN
+        && partition.figures().size_bytes() >= URGENT_BYTES_MIN
 }
 
 /// These hold with an empty `cleanup.policy` too, since an eviction deletes no record.

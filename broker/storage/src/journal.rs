@@ -20,6 +20,7 @@ mod lap_reader;
 mod laps;
 pub(super) mod policy;
 pub(super) mod replay;
+mod retirement;
 pub(super) mod speed;
 
 use std::io;
@@ -33,14 +34,13 @@ use parking_lot::Mutex;
 use tracing::{debug, warn};
 
 use super::error::StorageError;
-use crate::disk::files::{DataFile, FileSystem, OpenFolder};
-use crate::disk::parallel;
-use crate::disk::volume::{Volume, sync_file, sync_files_and_folders};
+use crate::disk::files::FileSystem;
+use crate::disk::volume::Volume;
 use file::{FILE_BYTES_MIN, JournalFile, whole_blocks};
 use format::CommitBuffer;
 pub(super) use laps::JournaledSegment;
 use laps::{Lap, Laps};
-use policy::{RETIRING_THREADS, growth_step_bytes};
+use policy::{Urgency, growth_step_bytes};
 use speed::{DiskSpeed, FlushWay};
 
 /// Each file takes at most one in this many of the bytes that the volume has free for the journal.
@@ -145,8 +145,8 @@ impl Journal {
         let Some(lap) = laps.for_commit(size, Instant::now()) else { return Ok(None) };
         if lap.position + size > lap.file.size() {
             let step = growth_step_bytes(self.speed().commit_time()).max(FILE_BYTES_MIN);
-            let file_bytes = (lap.file.size() + step).min(bytes_max);
-            lap.file.grow_to(file_bytes)?;
+            lap.file.grow(step, bytes_max)?;
+            let file_bytes = lap.file.size();
             laps.sizing.want(file_bytes);
         }
         Ok(laps.current.as_mut())
@@ -160,8 +160,10 @@ impl Journal {
             (file.clone(), laps.wanted_bytes())
         };
         let step = growth_step_bytes(self.speed().commit_time());
-        if let Err(error) = file.grow_to(wanted_bytes.min(file.size() + step)) {
-            self.pause(&mut self.laps.lock(), &error);
+        if let Err(error) = file.grow(step, wanted_bytes) {
+            // If more than space is wrong, the file's next commit finds out.
+            debug!(file = %file.path().display(), %error, "the journal keeps its size");
+            self.laps.lock().sizing.limit(file.size());
         }
     }
 
@@ -286,7 +288,7 @@ impl Journal {
         let _maintaining = self.maintaining.lock();
         let mut laps = self.laps.lock();
         (laps.spare, laps.files, laps.is_paused) = (Vec::new(), Vec::new(), true);
-        self.remove_files(&self.present(&file::FILES)?)
+        self.remove_files(&self.present(&[file::FILES, file::INCOMPLETE_FILES].concat())?)
     }
 
     fn remove_files(&self, present: &[PathBuf]) -> Result<(), StorageError> {
@@ -314,8 +316,12 @@ impl Journal {
             is_due.then(|| laps.ended.pop_front()).flatten()
         };
         let Some(lap) = lap else { return Ok(false) };
-        let began = Instant::now();
-        if let Err(error) = self.sync_segments(&lap) {
+        let (began, commit_time) = (Instant::now(), self.speed().commit_time());
+        let urgency = || match self.hurried.load(Ordering::Relaxed) {
+            0 => self.laps.lock().backlog().urgency(began.elapsed(), commit_time),
+            _ => Urgency::AllAtOnce,
+        };
+        if let Err(error) = retirement::sync_segments(&lap, self.volume.as_deref(), urgency) {
             // Its commits are still needed, so its file must stay as it is.
             self.laps.lock().ended.push_front(lap);
             return Err(error);
@@ -346,27 +352,6 @@ impl Journal {
         if let Err(error) = self.file_system.remove(file.path()) {
             debug!(file = %file.path().display(), %error, "the journal keeps its size");
         }
-    }
-
-    fn sync_segments(&self, lap: &Lap) -> Result<(), StorageError> {
-        let files = lap.segments().map(|it| it.segment.file());
-        // A file that its log has synced may be closed, and opening it again may fail.
-        let files: Vec<&DataFile> = files.filter(|file| file.has_unsynced_writes()).collect();
-        let folders: Vec<&OpenFolder> =
-            lap.segments().filter_map(|it| it.new_in.as_deref()).collect();
-        let began = Instant::now();
-        let sync_or_leave = |file| {
-            let is_urgent = self.hurried.load(Ordering::Relaxed) > 0
-                || self.laps.lock().backlog().needs_haste(began.elapsed());
-            if is_urgent { Ok(Some(file)) } else { sync_file(file).map(|()| None) }
-        };
-        let left = parallel::map(files, RETIRING_THREADS, sync_or_leave).into_iter();
-        let left: Vec<_> = left.filter_map(Result::transpose).collect::<Result<_, _>>()?;
-        sync_files_and_folders(self.volume.as_deref(), &left, &folders)?;
-        for journaled in lap.segments() {
-            journaled.offsets.note_retired(&journaled.before);
-        }
-        Ok(())
     }
 
     /// Removes a file that cannot be cleared. On a full copy-on-write file system even overwriting

@@ -69,7 +69,7 @@ async fn explain_starts(link: &Link, source: &Source, led: &[Led]) {
         let expiry = Expiry { before: 0, start, retention_ms, seen_at: Instant::now() };
         let is_own = mirror.own_configs.iter().any(|key| key.starts_with("retention."));
         let is_full = u64::try_from(config.retention_bytes)
-            .is_ok_and(|limit| partition.figures().size_bytes >= limit);
+            .is_ok_and(|limit| partition.figures().size_bytes() >= limit);
         if is_own || !config.cleanup_delete || retention_ms < 0 && !is_full {
             progress.note_expiry(expiry);
         } else if is_full {

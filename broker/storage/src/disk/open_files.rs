@@ -4,7 +4,7 @@
 //! Three kinds are never closed:
 //!
 //! - Files with unsynced data: if the kernel cannot write it, only handles that have been open
-//!   since may get the error.
+//!   since may get the error. Sealed indexes have a checksum for that, and count as synced here.
 //! - Files that were renamed or removed: they could not be opened again.
 //! - Files in use, such as for a response that is being sent: closing our handle would free
 //!   nothing.
@@ -216,7 +216,7 @@ impl Slot {
         self.state.lock().file.clone()
     }
 
-    /// Whether the file is closed and has lost its name. All its data was on disk, then.
+    /// Whether the file is closed and has lost its name. It needs no sync, then.
     pub(crate) fn is_gone(&self) -> bool {
         let state = self.state.lock();
         state.file.is_none() && !state.has_name

@@ -91,24 +91,38 @@ impl Volume {
     }
 }
 
-pub(crate) fn sync_file(file: &DataFile) -> Result<(), StorageError> {
-    file.sync_data().map_err(StorageError::io("flush", file.path()))
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Unsynced<'a> {
+    File(&'a DataFile),
+    Folder(&'a OpenFolder),
 }
 
-/// Syncs files and folders of one volume, all at once if the files are many.
-pub(crate) fn sync_files_and_folders(
-    volume: Option<&Volume>,
-    files: &[&DataFile],
-    folders: &[&OpenFolder],
-) -> Result<(), StorageError> {
-    let is_together = Volume::syncing(volume, files.len()) == Syncing::Later;
+impl<'a> Unsynced<'a> {
+    pub(crate) fn sync(self) -> Result<(), StorageError> {
+        match self {
+            Self::File(file) => file.sync_data().map_err(StorageError::io("flush", file.path())),
+            Self::Folder(folder) => folder.sync().map_err(StorageError::io("flush", folder.path())),
+        }
+    }
+
+    fn file(&self) -> Option<&'a DataFile> {
+        match self {
+            Self::File(file) => Some(file),
+            Self::Folder(_) => None,
+        }
+    }
+}
+
+/// Syncs files and folders of one volume, all at once if they are many.
+pub(crate) fn sync_all(volume: Option<&Volume>, all: &[Unsynced<'_>]) -> Result<(), StorageError> {
+    let is_together = Volume::syncing(volume, all.len()) == Syncing::Later;
     if let Some(volume) = volume.filter(|_| is_together) {
-        let begun: Vec<_> = files.iter().map(|file| file.begin_sync()).collect();
+        let files = all.iter().filter_map(Unsynced::file);
+        let begun: Vec<_> = files.map(|file| (file, file.begin_sync())).collect();
         // After an error, each file finds out whether it is affected.
-        if volume.sync().is_ok() && files.iter().zip(&begun).all(|(file, at)| file.end_sync(at)) {
+        if volume.sync().is_ok() && begun.iter().all(|(file, at)| file.end_sync(at)) {
             return Ok(());
         }
     }
-    files.iter().try_for_each(|file| sync_file(file))?;
-    folders.iter().try_for_each(|it| it.sync().map_err(StorageError::io("flush", it.path())))
+    all.iter().try_for_each(|unsynced| unsynced.sync())
 }

@@ -19,6 +19,8 @@ use crate::disk::files::{DataFile, FileSystem};
 /// No partition's folder can have one of these names, which would end in `-<number>`. Kafka ignores
 /// the files.
 pub(crate) const FILES: [&str; 2] = ["journal.a", "journal.b"];
+/// What a failed [`JournalFile::create`] may leave.
+pub(crate) const INCOMPLETE_FILES: [&str; 2] = ["journal.a.tmp", "journal.b.tmp"];
 /// The names that earlier versions use. They are replayed and never written.
 pub(crate) const EARLIER_FILES: [&str; 2] = ["journal-0", "journal-1"];
 /// The entries of logs that a replay could not write to.
@@ -58,7 +60,7 @@ impl JournalFile {
         file_system.write_atomically(path, &[0; BLOCK_BYTES])?;
         let (file, size) = (file_system.open_direct(path)?, AtomicU64::new(BLOCK_BYTES as u64));
         let created = Self { file, size, resizing: Mutex::default() };
-        created.grow_to(FILE_BYTES_MIN)?;
+        created.grow(FILE_BYTES_MIN, FILE_BYTES_MIN)?;
         Ok(created)
     }
 
@@ -83,10 +85,11 @@ impl JournalFile {
         self.size.load(Ordering::Acquire)
     }
 
-    /// Appends zeros until the file has the whole blocks of `size`. Commits may continue meanwhile.
-    pub(crate) fn grow_to(&self, size: u64) -> io::Result<()> {
+    /// Appends `bytes` zeros, but none beyond `size_max`. Commits may continue meanwhile.
+    pub(crate) fn grow(&self, bytes: u64, size_max: u64) -> io::Result<()> {
         let _resizing = self.resizing.lock();
-        let (start, end) = (self.size(), whole_blocks(size));
+        let start = self.size();
+        let end = whole_blocks(size_max.min(start + bytes));
         if end <= start {
             return Ok(());
         }

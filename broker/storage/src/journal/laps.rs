@@ -84,7 +84,9 @@ impl Laps {
 
     pub(super) fn backlog(&self) -> Backlog {
         let bytes_max = self.file_bytes_max;
-        Backlog { bytes: self.current.as_ref().map_or(0, |lap| lap.filled(bytes_max)), bytes_max }
+        let sizes = self.current.as_ref().map(|lap| (lap.filled(bytes_max), lap.file.size()));
+        let (bytes, file_bytes) = sizes.unwrap_or_default();
+        Backlog { bytes, file_bytes, bytes_max }
     }
 
     /// The size to which the files grow.
@@ -93,7 +95,7 @@ impl Laps {
     }
 
     /// A file that is smaller than the load needs. Not that of the current lap, whose commits
-    /// would wait for each step.
+    /// would wait for each step; a file that becomes current finishes only the step in progress.
     pub(super) fn file_to_grow(&self) -> Option<&Arc<JournalFile>> {
         let is_current = |file| self.current.as_ref().is_some_and(|it| Arc::ptr_eq(&it.file, file));
         let mut files = self.files.iter().filter(|file| !self.is_paused && !is_current(file));

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use super::file::FILE_BYTES_MIN;
 use super::format::{BLOCK_BYTES, COMMIT_BYTES_MAX};
+use crate::disk::client_delay::PAUSE_FACTOR;
 
 /// The files are large enough when a lap outlasts the retirement of the one before it by this many
 /// times that retirement. Write-back continues meanwhile, so a longer lap takes no longer to retire.
@@ -26,9 +27,12 @@ const STEP_BYTES_PER_US: u128 = 400;
 const STEP_BYTES_MIN: u64 = COMMIT_BYTES_MAX as u64 / 4;
 const STEP_BYTES_MAX: u64 = COMMIT_BYTES_MAX as u64 * 4;
 
-/// A retirement syncs this many segments at a time. They share the commits of the file system's own
-/// journal, which take most of the time. One in tests, so that a seed repeats its run.
-pub(super) const RETIRING_THREADS: usize = if cfg!(test) { 1 } else { 8 };
+/// A retirement that has little time syncs this many segments at once. They share the commits of
+/// the file system's own journal. One in tests, so that a seed repeats its run.
+pub(super) const RETIRING_THREADS: usize = if cfg!(test) { 1 } else { 4 };
+
+/// A disk whose commits take this long does one thing at a time, so threads would not help.
+const SERIAL_COMMIT_TIME: Duration = Duration::from_millis(if cfg!(test) { 60_000 } else { 4 });
 
 /// The longest that a lap's segments are synced a few at a time: a checkpoint may be waiting.
 const GENTLE_TIME_MAX: Duration = Duration::from_secs(if cfg!(test) { 3600 } else { 5 });
@@ -98,22 +102,43 @@ pub(super) fn growth_step_bytes(commit_time: Duration) -> u64 {
 
 /// How long the disk is left to commits after a step of growth that `took` this long.
 pub(crate) fn pause_after_growth(took: Duration) -> Duration {
-    took.saturating_mul(REST_FACTOR).min(REST_MAX)
+    took.saturating_mul(PAUSE_FACTOR).min(REST_MAX)
+}
+
+/// How a retirement syncs its segments. Each way is quicker than the one before, and delays commits
+/// more.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Urgency {
+    OneAtATime,
+    /// With [`RETIRING_THREADS`].
+    Several,
+    /// With a sync of the volume, if they are many.
+    AllAtOnce,
 }
 
 /// What the current lap holds.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Backlog {
     pub bytes: u64,
+    /// What its file has room for.
+    pub file_bytes: u64,
+    /// What its file may grow to.
     pub bytes_max: u64,
 }
 
 impl Backlog {
-    /// Whether a retirement that began `elapsed` ago should sync its other segments all at once.
-    /// That is quicker, but commits wait for all of it.
-    pub(super) fn needs_haste(&self, elapsed: Duration) -> bool {
+    /// For a retirement that began `elapsed` ago, and has to end before the current lap does.
+    pub(super) fn urgency(&self, elapsed: Duration, commit_time: Duration) -> Urgency {
         let is_idle = self.bytes == 0 && elapsed >= IDLE_TIME;
-        is_idle || elapsed >= GENTLE_TIME_MAX || self.bytes >= self.bytes_max / 4 * 3
+        if is_idle || elapsed >= GENTLE_TIME_MAX || self.bytes >= self.bytes_max / 4 * 3 {
+            Urgency::AllAtOnce
+        } else if self.bytes <= self.file_bytes / 2 {
+            Urgency::OneAtATime
+        } else if commit_time < SERIAL_COMMIT_TIME {
+            Urgency::Several
+        } else {
+            Urgency::AllAtOnce
+        }
     }
 }
 
@@ -153,15 +178,21 @@ mod tests {
 
     #[test]
     fn a_retirement_hurries_only_if_it_delays_nobody_or_has_no_choice() {
-        for (bytes, elapsed, needs_haste) in [
-            (0, Duration::ZERO, false),
-            (0, IDLE_TIME, true),
-            (100 * MB, IDLE_TIME, false),
-            (100 * MB, GENTLE_TIME_MAX, true),
-            (400 * MB, Duration::ZERO, true),
+        for (bytes, elapsed, commit_time, urgency) in [
+            (0, Duration::ZERO, MS, Urgency::OneAtATime),
+            (0, IDLE_TIME, MS, Urgency::AllAtOnce),
+            (100 * MB, IDLE_TIME, SERIAL_COMMIT_TIME, Urgency::OneAtATime),
+            (100 * MB, GENTLE_TIME_MAX, MS, Urgency::AllAtOnce),
+            (101 * MB, Duration::ZERO, MS, Urgency::Several),
+            (101 * MB, Duration::ZERO, SERIAL_COMMIT_TIME, Urgency::AllAtOnce),
+            (400 * MB, Duration::ZERO, MS, Urgency::AllAtOnce),
         ] {
-            let backlog = Backlog { bytes, bytes_max: 500 * MB };
-            assert_eq!(backlog.needs_haste(elapsed), needs_haste, "{bytes} bytes, {elapsed:?}");
+            let backlog = Backlog { bytes, file_bytes: 200 * MB, bytes_max: 500 * MB };
+            assert_eq!(
+                backlog.urgency(elapsed, commit_time),
+                urgency,
+                "{bytes} bytes, {elapsed:?}"
+            );
         }
     }
 }

@@ -7,8 +7,8 @@
 //! and kept.
 //!
 //! The first entry of a segment may have reached the disk before the segment's name. Replay then
-//! creates the file. Retention removes segments oldest first, so one that is missing behind an
-//! existing one was not removed.
+//! creates the file. Retention deletes the oldest segments, and only once the name of the next one
+//! is on disk. So a missing segment is new if an earlier one exists, and was deleted if none does.
 //!
 //! Kafka, or a build without a journal, may have used the directory since the crash. So an entry is
 //! skipped if it lies before the log's recovery point, or if its segment conflicts with it.
@@ -29,7 +29,7 @@ use super::format::{CommitBuffer, EntryPlace, LapId};
 use super::lap_reader::LapReader;
 use crate::disk::files::{DataFile, copy};
 use crate::disk::folder_names::parse_folder;
-use crate::disk::volume::sync_files_and_folders;
+use crate::disk::volume::{Unsynced, sync_all};
 use crate::formats::checkpoints::{CheckpointOffsets, Content, read_topic_id};
 use crate::segment::batch_scan::{
     BatchScan, LOOKUP_PIECE_BYTES, SEQUENTIAL_PIECE_BYTES, ScanError,
@@ -92,8 +92,9 @@ impl Journal {
                 Ok(())
             })?;
         }
-        let files: Vec<&DataFile> = replay.segments.values().flat_map(|it| &it.file).collect();
-        sync_files_and_folders(self.volume.as_deref(), &files, &[])?;
+        let files = replay.segments.values().flat_map(|it| &it.file);
+        let files: Vec<_> = files.map(Unsynced::File).collect();
+        sync_all(self.volume.as_deref(), &files)?;
         for folder in &replay.rolled_folders {
             self.file_system.sync_folder(folder).map_err(StorageError::io("flush", folder))?;
         }

@@ -4,8 +4,8 @@
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 
 use ottla_common::types::{TopicId, TopicPartition};
 use parking_lot::{Mutex, MutexGuard};
@@ -13,7 +13,7 @@ use parking_lot::{Mutex, MutexGuard};
 use super::journal_guard::JournalGuard;
 use crate::dir::log_dirs::LogDir;
 use crate::disk::discard::{Discard, Reason};
-use crate::disk::files::FileSystem;
+use crate::disk::files::{FileSystem, OpenFolder};
 use crate::error::StorageError;
 use crate::formats::checkpoints::{PARTITION_METADATA_FILE, write_topic_id};
 
@@ -26,6 +26,8 @@ pub(crate) struct LogFolder {
     closed: AtomicBool,
     unsynced: UnsyncedNames,
     journal_guard: JournalGuard,
+    /// See [`LogFolder::keep_open`].
+    open: Mutex<Weak<OpenFolder>>,
 }
 
 /// What the next flush has to sync besides the segments.
@@ -63,8 +65,8 @@ impl LogFolder {
             beyond_journal: AtomicBool::new(is_new),
         };
         let (topic_id, closed) = (Mutex::new(topic_id), AtomicBool::new(false));
-        let journal_guard = JournalGuard::default();
-        Self { topic_partition, dir, path, topic_id, closed, unsynced, journal_guard }
+        let (journal_guard, open) = Default::default();
+        Self { topic_partition, dir, path, topic_id, closed, unsynced, journal_guard, open }
     }
 
     pub(crate) fn topic_partition(&self) -> &TopicPartition {
@@ -163,12 +165,21 @@ impl LogFolder {
         self.unsynced.beyond_journal.load(Ordering::Acquire)
     }
 
-    /// Runs a sync of the log's own files and names. A change during it needs another one.
-    pub(crate) fn sync_own<E>(&self, sync: impl FnOnce() -> Result<(), E>) -> Result<(), E> {
-        let was_needed = self.unsynced.beyond_journal.swap(false, Ordering::AcqRel);
-        sync().inspect_err(|_| {
-            _ = self.unsynced.beyond_journal.fetch_or(was_needed, Ordering::AcqRel)
-        })
+    /// To be called before a flush of the log's own files looks at them, so that a later change needs
+    /// another one. If the flush fails, call [`LogFolder::note_changed_names`].
+    pub(crate) fn begin_own_sync(&self) {
+        self.unsynced.beyond_journal.store(false, Ordering::Release);
+    }
+
+    /// The open folder, for a later sync. All who hold it share one descriptor. `None` if the
+    /// broker has none to spare.
+    pub(crate) fn keep_open(&self) -> Option<Arc<OpenFolder>> {
+        if self.file_system().is_crowded() {
+            return None;
+        }
+        let mut kept = self.open.lock();
+        let open = || self.file_system().open_folder(&self.path).ok().map(Arc::new);
+        kept.upgrade().or_else(open).inspect(|folder| *kept = Arc::downgrade(folder))
     }
 
     pub(crate) fn has_unsynced_names(&self) -> bool {

@@ -160,11 +160,13 @@ impl LogSync {
             let mut flushing = self.flushing.lock();
             // The log may have been closed, or its disk may have failed, while this waited.
             check(&self.folder)?;
+            self.folder.begin_own_sync();
             let before = self.offsets.get();
-            let segments = self.segments.load_full();
+            let segments = self.segments_since(before.synced);
             let end = FlushedPosition::end_of(&segments, &before);
             let began = Instant::now();
             self.sync_files(&segments, before.synced).inspect_err(|error| {
+                self.folder.note_changed_names();
                 // Only a file that could not be opened may be tried again. After a failed sync,
                 // even on a full disk, we do not know what is on disk.
                 if !error.is_too_many_open() {
@@ -181,6 +183,12 @@ impl LogSync {
         };
         self.notify(flushed);
         Ok(())
+    }
+
+    /// The segments that may need a sync if the log is synced up to offset `synced`. That includes
+    /// one which ends there, since a failed append may have changed it.
+    fn segments_since(&self, synced: i64) -> Vec<Arc<Segment>> {
+        segments_from(&self.segments.load(), synced - 1).to_vec()
     }
 
     /// Everything that the log had `before` is on disk in the segment files. Returns the flushed
@@ -205,9 +213,9 @@ impl LogSync {
         let flushing = self.flushing.try_lock()?;
         self.folder.check_usable().ok()?;
         let before = self.offsets.get();
-        let segments = self.segments.load_full();
+        let segments = self.segments_since(before.synced);
         let end = FlushedPosition::end_of(&segments, &before);
-        let unsynced = unsynced_segments(&segments, before.synced);
+        let unsynced = segments.iter().filter(|segment| segment.needs_sync(before.synced));
         let files = unsynced.map(|segment| (segment.clone(), segment.file().begin_sync()));
         let files = files.collect();
         // Counts the folder's names as synced from now on; `BegunFlush::abort` takes that back.
@@ -244,8 +252,7 @@ impl LogSync {
         if self.history.lock().prefers_own_sync(bytes, disk) || bytes > JOURNALED_BYTES_MAX {
             return None;
         }
-        let open_folder = || self.folder.file_system().open_folder(self.folder.path());
-        let new_in = batches.has_rolled.then(open_folder).transpose().ok()?.map(Arc::new);
+        let new_in = if batches.has_rolled { Some(self.folder.keep_open()?) } else { None };
         if !batches.add_to(commit, &self.folder).ok()? {
             return Some(JournalOffer::NoRoom);
         }
@@ -280,15 +287,11 @@ impl LogSync {
 
     /// Syncs the segments that have records beyond offset `synced`, and their names.
     fn sync_files(&self, segments: &[Arc<Segment>], synced: i64) -> Result<(), StorageError> {
-        self.folder.sync_own(|| self.sync_in_order(segments, synced))
-    }
-
-    fn sync_in_order(&self, segments: &[Arc<Segment>], synced: i64) -> Result<(), StorageError> {
         // The topic ID goes first, unless no file can be opened: only a sync of the segments lets
         // them be closed, so every flush would fail for good.
         let topic_id = self.folder.sync_topic_id();
         topic_id.or_else(|error| if error.is_too_many_open() { Ok(()) } else { Err(error) })?;
-        for segment in unsynced_segments(segments, synced) {
+        for segment in segments.iter().filter(|segment| segment.needs_sync(synced)) {
             segment.sync_data().map_err(segment.error("flush"))?;
         }
         self.folder.sync_topic_id()?;
@@ -368,15 +371,6 @@ impl LogSync {
         }
         Ok(())
     }
-}
-
-/// The segments that a flush has to sync, if the log is synced up to offset `synced`. That includes
-/// the one which ends there, since a failed append may have changed it.
-fn unsynced_segments(
-    segments: &[Arc<Segment>],
-    synced: i64,
-) -> impl Iterator<Item = &Arc<Segment>> {
-    segments_from(segments, synced - 1).iter().filter(move |segment| segment.needs_sync(synced))
 }
 
 impl BegunFlush<'_> {

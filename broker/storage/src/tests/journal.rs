@@ -575,6 +575,28 @@ fn a_lap_is_retired_when_its_file_is_full() {
 }
 
 #[test]
+fn the_threads_create_the_files_retire_laps_and_let_both_files_grow() {
+    let dir = folder();
+    let config = config(dir.path(), FileSystem::real());
+    let config = LogManagerConfig { journal_bytes_max: JOURNAL_BYTES_MAX, ..config };
+    let manager = LogManager::open(config, NOW_MS).unwrap();
+    let log = manager::create(&manager, 0, TopicId::random().unwrap());
+    let started = std::time::Instant::now();
+    let write_until = |what: &str, holds: &dyn Fn() -> bool| {
+        while !holds() {
+            assert!(started.elapsed().as_secs() < 60, "never did {what}");
+            append(&log, plain(1, NOW_MS)).unwrap();
+            manager::flush(&manager, &log);
+        }
+    };
+    write_until("a flush take the journal", &|| log.offsets().synced < log.offsets().flushed);
+    let journaled = log.log_end_offset();
+    write_until("a retirement sync it", &|| log.offsets().synced >= journaled);
+    let has_grown = |name| dir.path().join(name).metadata().unwrap().len() > 16 * 1024;
+    write_until("the files grow", &|| has_grown("journal.a") && has_grown("journal.b"));
+}
+
+#[test]
 fn concurrent_writers_are_flushed_by_the_threads() {
     let dir = folder();
     let config = config(dir.path(), FileSystem::real());

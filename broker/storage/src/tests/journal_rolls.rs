@@ -102,3 +102,47 @@ fn replay_creates_no_segment_behind_the_batches_of_another_program() {
         assert!(!dir.path().join(SECOND_SEGMENT).exists());
     }
 }
+
+#[test]
+fn retention_deletes_a_segment_only_when_the_next_one_would_survive_a_power_cut() {
+    for is_journaled in [true, false] {
+        let (_dir, faults, broker) = start();
+        let log = broker.log(0);
+        if is_journaled {
+            roll(&broker);
+        } else {
+            (0..4).for_each(|_| append_third(&log));
+        }
+        log.set_high_watermark(4);
+        log.set_config(Arc::new(LogConfig { retention_bytes: 1, ..LogConfig::default() }));
+        faults.fail(FileOperation::SyncFolder, "t-0", io::ErrorKind::StorageFull);
+        assert!(log.delete_old_segments(NOW_MS).unwrap_err().is_disk_full());
+        assert_eq!(faults.count(FileOperation::Rename, ""), 0);
+        assert_eq!(faults.count(FileOperation::SyncData, SEGMENT), usize::from(!is_journaled));
+        assert_eq!(log.delete_old_segments(NOW_MS).unwrap(), 1);
+    }
+}
+
+#[test]
+fn retention_syncs_nothing_in_a_log_that_is_on_disk() {
+    let (_dir, faults, broker) = start();
+    roll(&broker);
+    broker.manager.checkpoint();
+    let log = broker.log(0);
+    log.set_high_watermark(4);
+    log.set_config(Arc::new(LogConfig { retention_bytes: 1, ..LogConfig::default() }));
+    faults.calls.lock().clear();
+    assert_eq!(log.delete_old_segments(NOW_MS).unwrap(), 1);
+    let count = |operation| faults.count(operation, "");
+    assert_eq!((count(FileOperation::SyncData), count(FileOperation::SyncFolder)), (0, 0));
+}
+
+#[test]
+fn the_rolls_of_one_log_share_a_descriptor_of_its_folder() {
+    let (_dir, faults, broker) = start();
+    for _ in 0..7 {
+        append_third(&broker.log(0));
+        broker.commit(&[0]);
+    }
+    assert_eq!((journal_syncs(&faults), faults.count(FileOperation::Open, "t-0")), (7, 1));
+}

@@ -52,6 +52,7 @@ impl LogWriter {
         let count = reasons.len();
         let start = self.segments.list().load().get(count).map(|segment| segment.base_offset());
         let Some(start) = start.filter(|_| count > 0) else { return Ok(0) };
+        self.secure_start(count).map_err(|error| self.folder.failed(error))?;
         // The log start offset moves first, so that no reader looks for records that are gone.
         self.advance_start(start);
         let due_ms = now_ms.saturating_add(config.file_delete_delay_ms);
@@ -62,6 +63,23 @@ impl LogWriter {
             deleted.map_err(|error| folder.failed(error))?;
         }
         Ok(count)
+    }
+
+    /// A power cut may undo the deletion of the `count` oldest segments, or keep nothing but it. The
+    /// next segment has to survive either. Usually all of this has long been on disk.
+    fn secure_start(&self, count: usize) -> Result<(), StorageError> {
+        let (offsets, segments) = (self.offsets.get(), self.segments.list().load_full());
+        // Recovery would cut the log behind a segment that comes back without its end.
+        for segment in segments.iter().take(count).filter(|it| it.end_offset() > offsets.flushed) {
+            segment.sync_data().map_err(segment.error("flush"))?;
+        }
+        // Replay creates a missing segment only behind another one.
+        if segments.get(count).is_some_and(|it| it.size() > 0 && it.base_offset() >= offsets.synced)
+        {
+            let path = self.folder.path();
+            self.folder.file_system().sync_folder(path).map_err(StorageError::io("flush", path))?;
+        }
+        Ok(())
     }
 
     /// Why each of the oldest segments may go.
