@@ -50,7 +50,7 @@ def highest_rate(ottla: str, disk: Disk, image: str, kind: str, partitions: int,
     yield f"{case}: bytes written for each", result["written"]
 
 
-def steady_rate(ottla: str, image: str, megabytes: int, connections: int) -> Figures:
+def steady_rate(ottla: str, image: str, megabytes: int, in_flight: int) -> Figures:
     case = f"ext4, 100 partitions, {megabytes} MB/s"
     with new_file_system(image, "ext4") as folder:
         bare_ms = measure_disk(megabytes, 5, folder)["p99_ms"]
@@ -58,25 +58,25 @@ def steady_rate(ottla: str, image: str, megabytes: int, connections: int) -> Fig
         with cluster(ottla, folder=folder) as target:
             target.create(TOPIC, 100)
             for time_span in "the first 12 s", "the next 12 s":
-                result = produce(target, 12, "--rate", megabytes * 1000, "--connections", connections)
+                result = produce(target, 12, "--rate", megabytes * 1000, "--connections", 4, "--in-flight", in_flight)
                 yield f"{case}, {time_span}: p50 ms", result["p50_ms"]
                 yield f"{case}, {time_span}: p99 ms", result["p99_ms"]
                 yield f"{case}, {time_span}: p99 to the bare loop's", result["p99_ms"] / bare_ms
 
 
-def modelled(ottla: str, disk: Disk, steady_mb: int, steady_connections: int) -> Figures:
+def modelled(ottla: str, disk: Disk, steady_mb: int, in_flight: int) -> Figures:
     with modelled_image(disk, 3 << 30) as image:
         for kind, partitions, connections in ("xfs", 6, 16), ("ext4", 6, 16), ("xfs", 100, 16), ("xfs", 100, 128):
             yield from highest_rate(ottla, disk, image, kind, partitions, connections)
-        yield from steady_rate(ottla, image, steady_mb, steady_connections)
+        yield from steady_rate(ottla, image, steady_mb, in_flight)
 
 
 def capped(ottla: str) -> Figures:
-    return modelled(ottla, CappedDisk(), STEADY_MB, steady_connections=4)
+    return modelled(ottla, CappedDisk(), STEADY_MB, in_flight=5)
 
 
 def spinning(ottla: str) -> Figures:
-    return modelled(ottla, SpinningDisk(), 10, steady_connections=16)
+    return modelled(ottla, SpinningDisk(), 10, in_flight=50)
 
 
 def rolls(ottla: str) -> Figures:

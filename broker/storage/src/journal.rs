@@ -37,7 +37,7 @@ use super::error::StorageError;
 use crate::disk::files::FileSystem;
 use crate::disk::volume::Volume;
 use file::{FILE_BYTES_MIN, JournalFile, whole_blocks};
-use format::CommitBuffer;
+use format::{BLOCK_BYTES, CommitBuffer};
 pub(super) use laps::JournaledSegment;
 use laps::{Lap, Laps};
 use policy::{Urgency, growth_step_bytes};
@@ -316,9 +316,10 @@ impl Journal {
             is_due.then(|| laps.ended.pop_front()).flatten()
         };
         let Some(lap) = lap else { return Ok(false) };
-        let (began, commit_time) = (Instant::now(), self.speed().commit_time());
+        // Tests must not depend on the speed of their disk.
+        let (began, is_serial) = (Instant::now(), self.speed().is_serial() && !cfg!(test));
         let urgency = || match self.hurried.load(Ordering::Relaxed) {
-            0 => self.laps.lock().backlog().urgency(began.elapsed(), commit_time),
+            0 => self.laps.lock().backlog().urgency(began.elapsed(), is_serial),
             _ => Urgency::AllAtOnce,
         };
         if let Err(error) = retirement::sync_segments(&lap, self.volume.as_deref(), urgency) {
@@ -326,9 +327,15 @@ impl Journal {
             self.laps.lock().ended.push_front(lap);
             return Err(error);
         }
-        self.laps.lock().sizing.note_retired(lap.position, began, Instant::now());
-        match lap.file.clear() {
-            Ok(()) => self.add_spare(lap.file),
+        let synced = Instant::now();
+        let cleared = lap.file.clear().map(|()| synced.elapsed());
+        self.laps.lock().sizing.note_retired(lap.position, began, synced);
+        match cleared {
+            Ok(took) => {
+                // A load of large commits has no other small writes.
+                self.speed.lock().note_latency(BLOCK_BYTES as u64, took);
+                self.add_spare(lap.file);
+            }
             Err(error) => self.abandon(&lap.file, &error)?,
         }
         self.retired.store(lap.id.number, Ordering::Release);

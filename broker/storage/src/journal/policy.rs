@@ -12,7 +12,7 @@ use crate::disk::client_delay::PAUSE_FACTOR;
 const REST_FACTOR: u32 = 7;
 
 /// A retirement may have taken long because the disk hung.
-const REST_MAX: Duration = Duration::from_secs(5);
+const REST_MAX: Duration = Duration::from_secs(30);
 
 /// With this much for each segment, a retirement's time goes to bytes and not to syncs, and larger
 /// files would save nothing.
@@ -30,9 +30,6 @@ const STEP_BYTES_MAX: u64 = COMMIT_BYTES_MAX as u64 * 4;
 /// A retirement that has little time syncs this many segments at once. They share the commits of
 /// the file system's own journal. One in tests, so that a seed repeats its run.
 pub(super) const RETIRING_THREADS: usize = if cfg!(test) { 1 } else { 4 };
-
-/// A disk whose commits take this long does one thing at a time, so threads would not help.
-const SERIAL_COMMIT_TIME: Duration = Duration::from_millis(if cfg!(test) { 60_000 } else { 4 });
 
 /// The longest that a lap's segments are synced a few at a time: a checkpoint may be waiting.
 const GENTLE_TIME_MAX: Duration = Duration::from_secs(if cfg!(test) { 3600 } else { 5 });
@@ -128,16 +125,17 @@ pub(super) struct Backlog {
 
 impl Backlog {
     /// For a retirement that began `elapsed` ago, and has to end before the current lap does.
-    pub(super) fn urgency(&self, elapsed: Duration, commit_time: Duration) -> Urgency {
+    /// Threads would not help a disk that `is_serial`.
+    pub(super) fn urgency(&self, elapsed: Duration, is_serial: bool) -> Urgency {
         let is_idle = self.bytes == 0 && elapsed >= IDLE_TIME;
         if is_idle || elapsed >= GENTLE_TIME_MAX || self.bytes >= self.bytes_max / 4 * 3 {
             Urgency::AllAtOnce
         } else if self.bytes <= self.file_bytes / 2 {
             Urgency::OneAtATime
-        } else if commit_time < SERIAL_COMMIT_TIME {
-            Urgency::Several
-        } else {
+        } else if is_serial {
             Urgency::AllAtOnce
+        } else {
+            Urgency::Several
         }
     }
 }
@@ -178,21 +176,17 @@ mod tests {
 
     #[test]
     fn a_retirement_hurries_only_if_it_delays_nobody_or_has_no_choice() {
-        for (bytes, elapsed, commit_time, urgency) in [
-            (0, Duration::ZERO, MS, Urgency::OneAtATime),
-            (0, IDLE_TIME, MS, Urgency::AllAtOnce),
-            (100 * MB, IDLE_TIME, SERIAL_COMMIT_TIME, Urgency::OneAtATime),
-            (100 * MB, GENTLE_TIME_MAX, MS, Urgency::AllAtOnce),
-            (101 * MB, Duration::ZERO, MS, Urgency::Several),
-            (101 * MB, Duration::ZERO, SERIAL_COMMIT_TIME, Urgency::AllAtOnce),
-            (400 * MB, Duration::ZERO, MS, Urgency::AllAtOnce),
+        for (bytes, elapsed, is_serial, urgency) in [
+            (0, Duration::ZERO, false, Urgency::OneAtATime),
+            (0, IDLE_TIME, false, Urgency::AllAtOnce),
+            (100 * MB, IDLE_TIME, true, Urgency::OneAtATime),
+            (100 * MB, GENTLE_TIME_MAX, false, Urgency::AllAtOnce),
+            (101 * MB, Duration::ZERO, false, Urgency::Several),
+            (101 * MB, Duration::ZERO, true, Urgency::AllAtOnce),
+            (400 * MB, Duration::ZERO, false, Urgency::AllAtOnce),
         ] {
             let backlog = Backlog { bytes, file_bytes: 200 * MB, bytes_max: 500 * MB };
-            assert_eq!(
-                backlog.urgency(elapsed, commit_time),
-                urgency,
-                "{bytes} bytes, {elapsed:?}"
-            );
+            assert_eq!(backlog.urgency(elapsed, is_serial), urgency, "{bytes} bytes, {elapsed:?}");
         }
     }
 }

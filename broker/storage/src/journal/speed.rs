@@ -4,8 +4,8 @@
 //!
 //! A cloud disk is fast until it has used up an allowance of bytes or of operations, so single
 //! writes do not show its limits. They show in **windows** of [`WINDOW`] during which large flushes
-//! waited for the disk. A window in which most bytes took the journal measures the cost of a byte.
-//! In any other, the time that the bytes do not explain is the cost of the logs' own syncs.
+//! waited for the disk. A window in which the journal was busy measures the cost of a byte. In any
+//! other, the time that the bytes do not explain is the cost of the logs' own syncs.
 
 use std::ops::Range;
 use std::time::{Duration, Instant};
@@ -21,6 +21,9 @@ const LARGE_COMMIT_BYTES: u64 = COMMIT_BYTES_MAX as u64 / 8;
 /// Long enough for dozens of flushes, and short enough to follow a new load within a second.
 const WINDOW: Duration = Duration::from_millis(100);
 
+/// A window measures bytes if the journal caused this share of its writes.
+const JOURNALED_SHARE_MIN: f64 = 0.25;
+
 /// One window raises a cost at most by this factor, since the disk may only have stalled.
 const RISE_MAX: f64 = 1.5;
 
@@ -28,18 +31,24 @@ const RISE_MAX: f64 = 1.5;
 /// each window of the journal, and they get another try after 10 to 20 seconds.
 const FORGETTING: f64 = 0.995;
 
-/// Own syncs run beside each other, so they may follow each other this much faster than commits.
-const OVERLAP_MAX: f64 = 4.0;
+/// The least that an own sync costs, in commits, on a disk that takes many at once.
+const OVERLAPPING_SYNC_COST: f64 = 0.25;
+
+/// The same on a disk that does one thing at a time: it writes the data, and then the file's length.
+const SERIAL_SYNC_COST: f64 = 1.5;
+
+/// A disk whose fastest commits take this long does one thing at a time, as a spinning disk does.
+const SERIAL_COMMIT_TIME: Duration = Duration::from_millis(4);
 
 /// A disk that delivers less is disturbed or short of operations, and own syncs would not help.
 const BYTES_PER_SECOND_MIN: f64 = 60e6;
 
 /// Below this, system calls cost more than the disk does, whatever the measurements say.
-const BREAK_EVEN_BYTES_MIN: f64 = 16.0 * 1024.0;
+const BREAK_EVEN_BYTES_MIN: f64 = 24.0 * 1024.0;
 
-/// A log leaves the journal when its flushes have this many times the break-even size. Its first
+/// A log changes its way when its flushes differ from the break-even size by this factor. Its first
 /// own sync also writes all that the journal had let it put off, so the gain has to be clear.
-const CLEAR_GAIN: f64 = 2.0;
+const CLEAR_GAIN: f64 = 1.5;
 
 /// The way that a flush took to the disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,7 +92,7 @@ impl DiskSpeed {
 
     /// Other work only ever adds to a duration, so the fastest commits show the latency. The
     /// estimate creeps up between them, in case the disk has become slower.
-    fn note_latency(&mut self, bytes: u64, took: Duration) {
+    pub(super) fn note_latency(&mut self, bytes: u64, took: Duration) {
         let (known, took) = (self.seconds_per_commit, took.as_secs_f64());
         if bytes <= SMALL_WRITE_BYTES || took < known {
             self.seconds_per_commit = if known == 0.0 { took } else { took.min(known * 1.0002) };
@@ -95,7 +104,8 @@ impl DiskSpeed {
         match way {
             FlushWay::Journal => {
                 self.note_latency(bytes, time.end.saturating_duration_since(time.start));
-                if bytes < LARGE_COMMIT_BYTES {
+                let has_shared_the_disk = self.busy_until.is_some_and(|until| time.start < until);
+                if bytes < LARGE_COMMIT_BYTES && !has_shared_the_disk {
                     return;
                 }
                 self.window.journaled_bytes += bytes;
@@ -117,7 +127,7 @@ impl DiskSpeed {
         let window = std::mem::take(&mut self.window);
         let busy = window.busy.as_secs_f64();
         let written_bytes = (2 * window.journaled_bytes + window.own_bytes).max(1) as f64;
-        if window.journaled_bytes > window.own_bytes {
+        if 2.0 * window.journaled_bytes as f64 > written_bytes * JOURNALED_SHARE_MIN {
             self.seconds_per_byte = (busy / written_bytes).min(self.seconds_per_byte * RISE_MAX);
             self.seconds_per_own_sync *= FORGETTING;
         } else {
@@ -133,10 +143,15 @@ impl DiskSpeed {
         Duration::from_secs_f64(self.seconds_per_commit)
     }
 
+    pub(super) fn is_serial(&self) -> bool {
+        self.commit_time() >= SERIAL_COMMIT_TIME
+    }
+
     /// In seconds, without its bytes.
     fn own_sync_cost(&self) -> f64 {
         let cost = self.seconds_per_own_sync - self.bytes_per_own_sync * self.seconds_per_byte;
-        cost.max(self.seconds_per_commit / OVERLAP_MAX)
+        let commits = if self.is_serial() { SERIAL_SYNC_COST } else { OVERLAPPING_SYNC_COST };
+        cost.max(self.seconds_per_commit * commits)
     }
 
     /// The size of a flush whose second write costs as much as its own sync. Infinite until the
@@ -162,7 +177,7 @@ impl FlushHistory {
     /// Whether a flush of this size should sync the log's own file.
     pub(crate) fn prefers_own_sync(&mut self, bytes: u64, disk: &DiskSpeed) -> bool {
         self.usual_bytes = (self.usual_bytes * 15 + bytes) / 16;
-        let factor = if self.syncs_itself { 1.0 } else { CLEAR_GAIN };
+        let factor = if self.syncs_itself { CLEAR_GAIN.recip() } else { CLEAR_GAIN };
         self.syncs_itself = self.usual_bytes as f64 > disk.break_even_bytes() * factor;
         self.syncs_itself
     }
