@@ -110,7 +110,7 @@ def many_segments(ottla: str) -> Figures:
     for count in 2000, 20_000:
         with cluster(ottla) as target:
             target.run("topics", "create", TOPIC, "-p", 1, "--config", "segment.ms=1000", "--config", "retention.ms=-1")
-            producer = Producer({"bootstrap.servers": target.address, "linger.ms": 0})
+            producer = Producer({"bootstrap.servers": target.address, "linger.ms": 0, "log_level": 0})
             first_ms, cpu = int(time.time() - 2 * count) * 1000, target.servers.cpu_seconds()
             # Each record is too late for the segment of the one before.
             for number in range(count):
