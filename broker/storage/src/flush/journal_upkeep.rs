@@ -1,5 +1,6 @@
 //! The two threads that keep a [journal](crate::journal) ready for commits: one retires full laps,
-//! and one writes the files in advance. Commits call them, so an idle broker's journal does nothing.
+//! and one writes the files in advance. Commits call them, so an idle broker's journal does
+//! nothing.
 
 use std::sync::Arc;
 use std::time::Instant;

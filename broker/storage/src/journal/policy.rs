@@ -8,7 +8,8 @@ use super::format::{BLOCK_BYTES, COMMIT_BYTES_MAX};
 use crate::disk::client_delay::PAUSE_FACTOR;
 
 /// The files are large enough when a lap outlasts the retirement of the one before it by this many
-/// times that retirement. Write-back continues meanwhile, so a longer lap takes no longer to retire.
+/// times that retirement. Write-back continues meanwhile, so a longer lap takes no longer to
+/// retire.
 const REST_FACTOR: u32 = 7;
 
 /// A retirement may have taken long because the disk hung.

@@ -1,5 +1,5 @@
-//! Syncs what a lap stands in for, so that its file can be cleared: its segments, and the folders of
-//! those that are new.
+//! Syncs what a lap stands in for, so that its file can be cleared: its segments, and the folders
+//! of those that are new.
 
 use super::laps::Lap;
 use super::policy::{RETIRING_THREADS, Urgency};

@@ -34,7 +34,8 @@ const FORGETTING: f64 = 0.995;
 /// The least that an own sync costs, in commits, on a disk that takes many at once.
 const OVERLAPPING_SYNC_COST: f64 = 0.25;
 
-/// The same on a disk that does one thing at a time: it writes the data, and then the file's length.
+/// The same on a disk that does one thing at a time: it writes the data, and then the file's
+/// length.
 const SERIAL_SYNC_COST: f64 = 1.5;
 
 /// A disk whose fastest commits take this long does one thing at a time, as a spinning disk does.

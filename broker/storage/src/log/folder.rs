@@ -165,8 +165,8 @@ impl LogFolder {
         self.unsynced.beyond_journal.load(Ordering::Acquire)
     }
 
-    /// To be called before a flush of the log's own files looks at them, so that a later change needs
-    /// another one. If the flush fails, call [`LogFolder::note_changed_names`].
+    /// To be called before a flush of the log's own files looks at them, so that a later change
+    /// needs another one. If the flush fails, call [`LogFolder::note_changed_names`].
     pub(crate) fn begin_own_sync(&self) {
         self.unsynced.beyond_journal.store(false, Ordering::Release);
     }

@@ -73,7 +73,7 @@ pub(crate) struct BegunFlush<'a> {
 pub(crate) struct JournaledFlush<'a> {
     log: &'a LogSync,
     /// The segment that a roll has closed, if it has new batches too.
-    closed: Option<JournaledSegment>,
+    closed: Option<Box<JournaledSegment>>,
     active: JournaledSegment,
     end: FlushedPosition,
     flushing: MutexGuard<'a, Option<FlushedPosition>>,
@@ -262,7 +262,7 @@ impl LogSync {
             offsets: self.offsets.clone(),
             before,
         };
-        let closed = batches.closed.map(|closed| journaled(closed, None));
+        let closed = batches.closed.map(|closed| Box::new(journaled(closed, None)));
         let (active, end) = (journaled(batches.active, new_in), batches.end);
         let flush = JournaledFlush { log: self, closed, active, end, flushing, last_lap };
         Some(JournalOffer::Taken(flush))
@@ -394,7 +394,7 @@ impl BegunFlush<'_> {
 
 impl JournaledFlush<'_> {
     pub(crate) fn segments(&self) -> impl Iterator<Item = &JournaledSegment> {
-        self.closed.iter().chain([&self.active])
+        self.closed.as_deref().into_iter().chain([&self.active])
     }
 
     /// The commit may have reached this lap, whether it succeeded or not.

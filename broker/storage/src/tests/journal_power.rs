@@ -238,7 +238,8 @@ fn a_roll_that_only_the_journal_knows_survives_a_power_cut_at_every_step() {
         let dir = folder();
         let mut run = Run::start(dir.path(), seed);
         run.broker.maintain();
-        // The first roll follows a flush, and the second one shares its flush with the batch before.
+        // The first roll follows a flush, and the second one shares its flush with the batch
+        // before.
         for batches in [1, 1, 1, 1, 1, 2, 1] {
             (0..batches).for_each(|_| run.append(0, 3_500));
             run.commit(&[0]);

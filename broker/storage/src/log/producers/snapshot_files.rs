@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use tracing::warn;
+use tracing::{info, warn};
 
 use super::super::segments::segments_from;
 use super::snapshot::{self, snapshot_file};
@@ -57,7 +57,13 @@ impl SnapshotFiles {
                 Ok(producers) => return Ok(ProducerSnapshot { offset, producers }),
                 Err(what) => {
                     let file = snapshot_file(&self.folder, offset);
-                    warn!(file = %file.display(), %what, "removing a damaged producer snapshot");
+                    // A power cut often empties a snapshot that was not synced yet.
+                    if file.metadata().is_ok_and(|found| found.len() == 0) {
+                        info!(file = %file.display(), "removing an empty producer snapshot");
+                    } else {
+                        let file = file.display();
+                        warn!(%file, %what, "removing a damaged producer snapshot");
+                    }
                     self.remove(offset)?;
                 }
             }

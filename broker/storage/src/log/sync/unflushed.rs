@@ -87,7 +87,8 @@ impl UnflushedBatches {
                 (None, SegmentEnd::of(active, start.size)?)
             }
             [.., closed, active] if closed.base_offset() == start.base_offset => {
-                // If it is flushed, compaction may have replaced it, and the position means nothing.
+                // If it is flushed, compaction may have replaced it, and the position means
+                // nothing.
                 let is_flushed = before.flushed >= active.base_offset();
                 let closed =
                     if is_flushed { None } else { Some(SegmentEnd::of(closed, start.size)?) };

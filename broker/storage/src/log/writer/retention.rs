@@ -65,8 +65,8 @@ impl LogWriter {
         Ok(count)
     }
 
-    /// A power cut may undo the deletion of the `count` oldest segments, or keep nothing but it. The
-    /// next segment has to survive either. Usually all of this has long been on disk.
+    /// A power cut may undo the deletion of the `count` oldest segments, or keep nothing but it.
+    /// The next segment has to survive either. Usually all of this has long been on disk.
     fn secure_start(&self, count: usize) -> Result<(), StorageError> {
         let (offsets, segments) = (self.offsets.get(), self.segments.list().load_full());
         // Recovery would cut the log behind a segment that comes back without its end.
