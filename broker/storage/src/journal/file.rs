@@ -40,8 +40,8 @@ pub(crate) const FILE_BYTES_MIN: u64 = COMMIT_BYTES_MAX as u64;
 /// A file shrinks in steps, between which commits get the disk.
 const SHRINK_STEP_BYTES: u64 = 8 * 1024 * 1024;
 
-/// How often each size is written to measure the disk.
-const PROBES: usize = if cfg!(test) { 1 } else { 3 };
+/// How many writes measure the disk's latency.
+const PROBES: usize = if cfg!(test) { 1 } else { 5 };
 
 #[derive(Debug)]
 pub(crate) struct JournalFile {
@@ -64,15 +64,12 @@ impl JournalFile {
         Ok(created)
     }
 
-    /// Measures the disk with writes of zeros. The file must have no commits.
+    /// Measures the disk's latency with writes of zeros. The file must have no commits.
     pub(crate) fn probe(&self, speed: &mut DiskSpeed) -> io::Result<()> {
-        for size in [BLOCK_BYTES, COMMIT_BYTES_MAX] {
-            let mut zeros = AlignedBuffer::new(size);
-            for _ in 0..PROBES {
-                let began = Instant::now();
-                self.write(zeros.bytes(), 0)?;
-                speed.note_probe(size as u64, began.elapsed());
-            }
+        for _ in 0..PROBES {
+            let began = Instant::now();
+            self.clear()?;
+            speed.note_latency(BLOCK_BYTES as u64, began.elapsed());
         }
         Ok(())
     }

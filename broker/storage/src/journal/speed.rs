@@ -24,7 +24,7 @@ const WINDOW: Duration = Duration::from_millis(100);
 /// A window measures bytes if the journal caused this share of its writes.
 const JOURNALED_SHARE_MIN: f64 = 0.25;
 
-/// One window raises a cost at most by this factor, since the disk may only have stalled.
+/// One window raises the cost of own syncs at most by this factor: the disk may have stalled.
 const RISE_MAX: f64 = 1.5;
 
 /// Own syncs that were too slow are not measured again. So their cost falls by this factor with
@@ -73,6 +73,8 @@ pub(crate) struct DiskSpeed {
     /// Of a small commit that has the disk to itself.
     seconds_per_commit: f64,
     seconds_per_byte: f64,
+    /// As the last window of the journal has measured it.
+    last_seconds_per_byte: f64,
     /// With its bytes, which later windows may show to have taken most of the time.
     seconds_per_own_sync: f64,
     bytes_per_own_sync: f64,
@@ -82,15 +84,6 @@ pub(crate) struct DiskSpeed {
 }
 
 impl DiskSpeed {
-    /// Takes in a synced write of the first measurement, which shows the disk at its fastest.
-    pub(super) fn note_probe(&mut self, bytes: u64, took: Duration) {
-        self.note_latency(bytes, took);
-        let sample = took.as_secs_f64() / bytes as f64;
-        if self.seconds_per_byte == 0.0 || sample < self.seconds_per_byte {
-            self.seconds_per_byte = sample;
-        }
-    }
-
     /// Other work only ever adds to a duration, so the fastest commits show the latency. The
     /// estimate creeps up between them, in case the disk has become slower.
     pub(super) fn note_latency(&mut self, bytes: u64, took: Duration) {
@@ -129,7 +122,10 @@ impl DiskSpeed {
         let busy = window.busy.as_secs_f64();
         let written_bytes = (2 * window.journaled_bytes + window.own_bytes).max(1) as f64;
         if 2.0 * window.journaled_bytes as f64 > written_bytes * JOURNALED_SHARE_MIN {
-            self.seconds_per_byte = (busy / written_bytes).min(self.seconds_per_byte * RISE_MAX);
+            let sample = busy / written_bytes;
+            let previous = std::mem::replace(&mut self.last_seconds_per_byte, sample);
+            // It takes two windows to set or raise the cost, since the disk may only have stalled.
+            self.seconds_per_byte = sample.min(previous.max(self.seconds_per_byte));
             self.seconds_per_own_sync *= FORGETTING;
         } else {
             self.seconds_per_byte = (busy / written_bytes).min(self.seconds_per_byte);
@@ -200,18 +196,14 @@ mod tests {
     #[derive(Clone, Copy, Debug)]
     struct Disk {
         latency_us: f64,
-        burst_mb: f64,
         sustained_mb: f64,
         operations: f64,
     }
 
-    const CAPPED: Disk =
-        Disk { latency_us: 650.0, burst_mb: 1000.0, sustained_mb: 125.0, operations: 3000.0 };
+    const CAPPED: Disk = Disk { latency_us: 650.0, sustained_mb: 125.0, operations: 3000.0 };
     const FEW_OPERATIONS: Disk = Disk { sustained_mb: 250.0, operations: 500.0, ..CAPPED };
-    const SPINNING: Disk =
-        Disk { latency_us: 8000.0, burst_mb: 150.0, sustained_mb: 150.0, operations: 180.0 };
-    const NVME: Disk =
-        Disk { latency_us: 30.0, burst_mb: 2500.0, sustained_mb: 2000.0, operations: 300_000.0 };
+    const SPINNING: Disk = Disk { latency_us: 8000.0, sustained_mb: 150.0, operations: 180.0 };
+    const NVME: Disk = Disk { latency_us: 30.0, sustained_mb: 2000.0, operations: 300_000.0 };
 
     /// Logs that always wait for the disk, each with flushes of the same size.
     struct Load {
@@ -224,10 +216,7 @@ mod tests {
     impl Load {
         fn on(disk: Disk) -> Self {
             let mut speed = DiskSpeed::default();
-            for bytes in [4096, 1 << 20] {
-                let took_us = disk.latency_us + bytes as f64 / disk.burst_mb;
-                speed.note_probe(bytes, Duration::from_secs_f64(took_us / 1e6));
-            }
+            speed.note_latency(4096, Duration::from_secs_f64(disk.latency_us / 1e6));
             Self { disk, speed, history: FlushHistory::default(), now: Instant::now() }
         }
 
