@@ -81,12 +81,13 @@ fn appends_rolls_and_flushes_do_not_visit_old_segments() {
     write(&log);
     let (of_reader, same) = (log.segments().load_full(), log.clone());
     let oldest = of_reader[0].state().write();
-    let writer = std::thread::spawn(move || write(&same));
-    let started = std::time::Instant::now();
-    while !writer.is_finished() {
-        assert!(started.elapsed().as_secs() < 60, "the writer waits for the oldest segment");
-        std::thread::sleep(std::time::Duration::from_millis(1));
-    }
+    let (written, has_written) = std::sync::mpsc::channel();
+    std::thread::spawn(move || {
+        write(&same);
+        written.send(()).unwrap();
+    });
+    let ended = has_written.recv_timeout(std::time::Duration::from_secs(60));
+    ended.expect("the writer waits for the oldest segment");
     drop(oldest);
     assert_eq!((of_reader.len(), log.segments().load().len()), (5, 10));
     assert_eq!(offsets_of(&log), (0..10).collect::<Vec<_>>());
