@@ -22,6 +22,7 @@ pub(super) mod policy;
 pub(super) mod replay;
 mod retirement;
 pub(super) mod speed;
+mod way;
 
 use std::io;
 use std::ops::Range;
@@ -41,7 +42,8 @@ use format::{BLOCK_BYTES, CommitBuffer};
 pub(super) use laps::JournaledSegment;
 use laps::{Lap, Laps};
 use policy::{Urgency, growth_step_bytes};
-use speed::{DiskSpeed, FlushWay};
+use speed::DiskSpeed;
+use way::FlushWay;
 
 /// Each file takes at most one in this many of the bytes that the volume has free for the journal.
 const FREE_SPACE_DIVISOR: u64 = 16;
@@ -94,7 +96,7 @@ impl Journal {
         *self.speed.lock()
     }
 
-    /// Takes in the sync of a log that prefers its own file to the journal.
+    /// Takes in a sync of large flushes in their logs' own files.
     pub(crate) fn note_own_sync(&self, bytes: u64, time: Range<Instant>) {
         self.speed.lock().note(FlushWay::OwnSync, bytes, time);
     }

@@ -342,21 +342,20 @@ impl FileSystem {
     /// Syncs a folder's list of names, so that created and renamed files survive a power cut.
     pub fn sync_folder(&self, path: &Path) -> io::Result<()> {
         let _call = self.begin_call();
-        let folder = self.open_files.with_room(|| {
-            self.before(FileOperation::SyncFolder, path)?;
+        self.folder_for(FileOperation::SyncFolder, path)?.sync_all()
+    }
+
+    fn folder_for(&self, operation: FileOperation, path: &Path) -> io::Result<File> {
+        self.open_files.with_room(|| {
+            self.before(operation, path)?;
             File::open(path)
-        })?;
-        folder.sync_all()
+        })
     }
 
     /// Opens a folder for a later sync, which then cannot fail for want of a descriptor.
     pub(crate) fn open_folder(&self, path: &Path) -> io::Result<OpenFolder> {
         let _call = self.begin_call();
-        let folder = self.open_files.with_room(|| {
-            self.before(FileOperation::Open, path)?;
-            File::open(path)
-        })?;
-        let folder = Arc::new(folder);
+        let folder = Arc::new(self.folder_for(FileOperation::Open, path)?);
         let slot = self.open_files.admit(folder.clone());
         Ok(OpenFolder { folder, slot, path: path.to_owned(), file_system: self.clone() })
     }

@@ -315,11 +315,15 @@ fn run_together(dir: &DirFlusher, logs: &[Arc<Log>]) {
     let is_together = syncing == Syncing::Later;
     let begun = logs.iter().map(|log| if is_together { log.sync().begin_flush() } else { None });
     let begun: Vec<_> = begun.collect();
+    let began = Instant::now();
     let synced = queue.dir.end_syncing(syncing);
     queue.end_volume_sync();
+    let bytes = begun.iter().flatten().filter_map(BegunFlush::measured_bytes).sum();
     if let Err(error) = &synced {
         // Each log then finds out whether one of its own files failed.
         warn!(directory = %queue.dir.path().display(), %error, "flushing each log by itself");
+    } else if bytes > 0 {
+        queue.dir.journal().note_own_sync(bytes, began..Instant::now());
     }
     // No listener is called before the flushes of all logs have ended and released their locks.
     let end_flush = |begun: Option<BegunFlush<'_>>| match begun {

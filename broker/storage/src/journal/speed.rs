@@ -1,86 +1,64 @@
-//! What a disk sustains, and the choice that follows from it: whether a flush takes the journal,
-//! which writes its bytes twice, or syncs the log's own file, which takes more operations. Nothing
-//! here does I/O or reads a clock.
+//! Measures a disk's latency, and the rate that it sustains, for the [choice](super::way) between
+//! the journal and the logs' own syncs. Nothing here does I/O or reads a clock.
 //!
 //! A cloud disk is fast until it has used up an allowance of bytes or of operations, so single
-//! writes do not show its limits. They show in **windows** of [`WINDOW`] during which large flushes
-//! waited for the disk. A window in which the journal was busy measures the cost of a byte. In any
-//! other, the time that the bytes do not explain is the cost of the logs' own syncs.
+//! writes do not show its limits. They show in **windows** of [`WINDOW`] during which flushes
+//! waited for the disk.
 
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use super::format::COMMIT_BYTES_MAX;
+use super::way::{FlushWay, WayChoice};
 
 /// A write up to this size takes about as long as the smallest one.
 const SMALL_WRITE_BYTES: u64 = 16 * 1024;
 
-/// Smaller commits mostly show the disk's latency.
-const LARGE_COMMIT_BYTES: u64 = COMMIT_BYTES_MAX as u64 / 8;
+/// Commits grow while they wait. As long as they are smaller, bandwidth is not the limit.
+const LARGE_COMMIT_BYTES: u64 = 128 * 1024;
 
-/// Long enough for dozens of flushes, and short enough to follow a new load within a second.
+/// From this usual size on, a log's flushes are large, until they are small writes again. Smaller
+/// ones cost more in system calls than their second write does.
+const LARGE_FLUSH_BYTES: u64 = 2 * SMALL_WRITE_BYTES;
+
+/// Long enough for dozens of flushes.
 const WINDOW: Duration = Duration::from_millis(100);
 
-/// A window measures bytes if the journal caused this share of its writes.
-const JOURNALED_SHARE_MIN: f64 = 0.25;
-
-/// One window raises the cost of own syncs at most by this factor: the disk may have stalled.
-const RISE_MAX: f64 = 1.5;
-
-/// Own syncs that were too slow are not measured again. So their cost falls by this factor with
-/// each window of the journal, and they get another try after 10 to 20 seconds.
-const FORGETTING: f64 = 0.995;
-
-/// The least that an own sync costs, in commits, on a disk that takes many at once.
-const OVERLAPPING_SYNC_COST: f64 = 0.25;
-
-/// The same on a disk that does one thing at a time: it writes the data, and then the file's
-/// length.
-const SERIAL_SYNC_COST: f64 = 1.5;
+/// A rate is the median of this many windows. That leaves out a stall, a burst, and the first
+/// windows of the journal, whose second writes come later.
+const WINDOWS_PER_RATE: usize = 5;
 
 /// A disk whose fastest commits take this long does one thing at a time, as a spinning disk does.
 const SERIAL_COMMIT_TIME: Duration = Duration::from_millis(4);
-
-/// A disk that delivers less is disturbed or short of operations, and own syncs would not help.
-const BYTES_PER_SECOND_MIN: f64 = 60e6;
-
-/// Below this, system calls cost more than the disk does, whatever the measurements say.
-const BREAK_EVEN_BYTES_MIN: f64 = 24.0 * 1024.0;
-
-/// A log changes its way when its flushes differ from the break-even size by this factor. Its first
-/// own sync also writes all that the journal had let it put off, so the gain has to be clear.
-const CLEAR_GAIN: f64 = 1.5;
-
-/// The way that a flush took to the disk.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum FlushWay {
-    Journal,
-    OwnSync,
-}
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Window {
     /// The time during which at least one of its flushes waited.
     busy: Duration,
-    journaled_bytes: u64,
-    own_bytes: u64,
-    own_syncs: u32,
+    idle: Duration,
+    bytes: u64,
+    commits: u64,
+    has_own_syncs: bool,
 }
 
-/// All costs are 0 until they are measured.
+impl Window {
+    /// A load that the journal takes with ease shows no limit of the disk, and needs no trial.
+    fn is_light(&self) -> bool {
+        let has_small_commits = self.bytes < self.commits * LARGE_COMMIT_BYTES;
+        !self.has_own_syncs && (has_small_commits || self.idle > self.busy)
+    }
+}
+
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct DiskSpeed {
-    /// Of a small commit that has the disk to itself.
+    /// Of a small commit that has the disk to itself; 0 until it is measured.
     seconds_per_commit: f64,
-    seconds_per_byte: f64,
-    /// As the last window of the journal has measured it.
-    last_seconds_per_byte: f64,
-    /// With its bytes, which later windows may show to have taken most of the time.
-    seconds_per_own_sync: f64,
-    bytes_per_own_sync: f64,
     window: Window,
-    /// When the newest flush of a window ended.
+    /// When the newest flush ended.
     busy_until: Option<Instant>,
+    /// In bytes a second. The first `windows` count towards the next rate.
+    window_rates: [f64; WINDOWS_PER_RATE],
+    windows: usize,
+    choice: WayChoice,
 }
 
 impl DiskSpeed {
@@ -93,46 +71,38 @@ impl DiskSpeed {
         }
     }
 
-    /// Takes in a commit, or the sync of a log that [prefers](FlushHistory) its own.
+    /// Takes in a commit, or the sync of a log with [large flushes](FlushHistory).
     pub(crate) fn note(&mut self, way: FlushWay, bytes: u64, time: Range<Instant>) {
         match way {
             FlushWay::Journal => {
                 self.note_latency(bytes, time.end.saturating_duration_since(time.start));
-                let has_shared_the_disk = self.busy_until.is_some_and(|until| time.start < until);
-                if bytes < LARGE_COMMIT_BYTES && !has_shared_the_disk {
-                    return;
-                }
-                self.window.journaled_bytes += bytes;
+                self.window.commits += 1;
             }
-            FlushWay::OwnSync => {
-                self.window.own_bytes += bytes;
-                self.window.own_syncs += 1;
-            }
+            FlushWay::OwnSync => self.window.has_own_syncs = true,
         }
-        let uncounted_from = self.busy_until.map_or(time.start, |until| until.max(time.start));
+        self.window.bytes += bytes;
+        let busy_until = self.busy_until.unwrap_or(time.start);
+        self.window.idle += time.start.saturating_duration_since(busy_until);
+        let uncounted_from = busy_until.max(time.start);
         self.window.busy += time.end.saturating_duration_since(uncounted_from);
         self.busy_until = Some(uncounted_from.max(time.end));
         if self.window.busy >= WINDOW {
-            self.end_window();
+            self.end_window(time.end);
         }
     }
 
-    fn end_window(&mut self) {
+    fn end_window(&mut self, now: Instant) {
         let window = std::mem::take(&mut self.window);
-        let busy = window.busy.as_secs_f64();
-        let written_bytes = (2 * window.journaled_bytes + window.own_bytes).max(1) as f64;
-        if 2.0 * window.journaled_bytes as f64 > written_bytes * JOURNALED_SHARE_MIN {
-            let sample = busy / written_bytes;
-            let previous = std::mem::replace(&mut self.last_seconds_per_byte, sample);
-            // It takes two windows to set or raise the cost, since the disk may only have stalled.
-            self.seconds_per_byte = sample.min(previous.max(self.seconds_per_byte));
-            self.seconds_per_own_sync *= FORGETTING;
-        } else {
-            self.seconds_per_byte = (busy / written_bytes).min(self.seconds_per_byte);
-            let (syncs, cost_max) = (f64::from(window.own_syncs), self.own_sync_cost() * RISE_MAX);
-            self.bytes_per_own_sync = written_bytes / syncs;
-            let seconds_max = cost_max + self.bytes_per_own_sync * self.seconds_per_byte;
-            self.seconds_per_own_sync = (busy / syncs).min(seconds_max);
+        if window.is_light() || self.is_serial() {
+            return;
+        }
+        self.window_rates.rotate_right(1);
+        self.window_rates[0] = window.bytes as f64 / window.busy.as_secs_f64();
+        self.windows += 1;
+        if self.windows == WINDOWS_PER_RATE {
+            self.windows = 0;
+            self.window_rates.sort_by(f64::total_cmp);
+            self.choice.note_rate(self.window_rates[WINDOWS_PER_RATE / 2], now);
         }
     }
 
@@ -144,21 +114,9 @@ impl DiskSpeed {
         self.commit_time() >= SERIAL_COMMIT_TIME
     }
 
-    /// In seconds, without its bytes.
-    fn own_sync_cost(&self) -> f64 {
-        let cost = self.seconds_per_own_sync - self.bytes_per_own_sync * self.seconds_per_byte;
-        let commits = if self.is_serial() { SERIAL_SYNC_COST } else { OVERLAPPING_SYNC_COST };
-        cost.max(self.seconds_per_commit * commits)
-    }
-
-    /// The size of a flush whose second write costs as much as its own sync. Infinite until the
-    /// journal has measured the disk.
-    fn break_even_bytes(&self) -> f64 {
-        if self.seconds_per_byte == 0.0 {
-            return f64::INFINITY;
-        }
-        let bytes_per_second = self.seconds_per_byte.recip().max(BYTES_PER_SECOND_MIN);
-        (self.own_sync_cost() * bytes_per_second).max(BREAK_EVEN_BYTES_MIN)
+    /// Own syncs cannot overlap on a serial disk, so even their trial would take long.
+    fn favors_own_syncs(&self) -> bool {
+        self.choice.way() == FlushWay::OwnSync && !self.is_serial()
     }
 }
 
@@ -167,21 +125,21 @@ impl DiskSpeed {
 pub(crate) struct FlushHistory {
     /// The moving average of the bytes of a flush.
     usual_bytes: u64,
-    syncs_itself: bool,
+    has_large_flushes: bool,
 }
 
 impl FlushHistory {
     /// Whether a flush of this size should sync the log's own file.
     pub(crate) fn prefers_own_sync(&mut self, bytes: u64, disk: &DiskSpeed) -> bool {
-        self.usual_bytes = (self.usual_bytes * 15 + bytes) / 16;
-        let factor = if self.syncs_itself { CLEAR_GAIN.recip() } else { CLEAR_GAIN };
-        self.syncs_itself = self.usual_bytes as f64 > disk.break_even_bytes() * factor;
-        self.syncs_itself
+        // One huge flush says little about the next ones.
+        self.usual_bytes = (self.usual_bytes * 7 + bytes.min(LARGE_COMMIT_BYTES)) / 8;
+        let bytes_min = if self.has_large_flushes { SMALL_WRITE_BYTES } else { LARGE_FLUSH_BYTES };
+        self.has_large_flushes = self.usual_bytes > bytes_min;
+        self.has_large_flushes && disk.favors_own_syncs()
     }
 
-    /// The last answer of [`FlushHistory::prefers_own_sync`].
-    pub(crate) fn syncs_itself(&self) -> bool {
-        self.syncs_itself
+    pub(crate) fn has_large_flushes(&self) -> bool {
+        self.has_large_flushes
     }
 }
 
@@ -210,6 +168,8 @@ mod tests {
         disk: Disk,
         speed: DiskSpeed,
         history: FlushHistory,
+        /// What other logs, with small flushes, commit in each round.
+        light_bytes: u64,
         now: Instant,
     }
 
@@ -217,7 +177,8 @@ mod tests {
         fn on(disk: Disk) -> Self {
             let mut speed = DiskSpeed::default();
             speed.note_latency(4096, Duration::from_secs_f64(disk.latency_us / 1e6));
-            Self { disk, speed, history: FlushHistory::default(), now: Instant::now() }
+            let history = FlushHistory::default();
+            Self { disk, speed, history, light_bytes: 0, now: Instant::now() }
         }
 
         fn note(&mut self, way: FlushWay, bytes: u64, seconds: f64) {
@@ -228,17 +189,21 @@ mod tests {
 
         /// Returns the share of the time in which the logs synced their own files.
         fn run(&mut self, flush_bytes: u64, seconds: f64) -> f64 {
-            let Disk { latency_us, sustained_mb, operations, .. } = self.disk;
-            let transfer = flush_bytes as f64 / (sustained_mb * 1e6);
+            let Disk { latency_us, sustained_mb, operations } = self.disk;
+            let transfer = |bytes: u64| bytes as f64 / (sustained_mb * 1e6);
             let (began, mut own_seconds) = (self.now, 0.0);
             while (self.now - began).as_secs_f64() < seconds {
+                let mut commit_bytes = self.light_bytes;
                 if self.history.prefers_own_sync(flush_bytes, &self.speed) {
-                    let took = transfer.max(3.0 / operations);
+                    let took = transfer(flush_bytes).max(3.0 / operations);
                     (0..LOGS).for_each(|_| self.note(FlushWay::OwnSync, flush_bytes, took));
                     own_seconds += took * LOGS as f64;
                 } else {
-                    let took = (2.0 * transfer * LOGS as f64).max(1.0 / operations);
-                    self.note(FlushWay::Journal, flush_bytes * LOGS, latency_us / 1e6 + took);
+                    commit_bytes += flush_bytes * LOGS;
+                }
+                if commit_bytes > 0 {
+                    let took = transfer(2 * commit_bytes).max(1.0 / operations);
+                    self.note(FlushWay::Journal, commit_bytes, latency_us / 1e6 + took);
                 }
             }
             own_seconds / (self.now - began).as_secs_f64()
@@ -267,9 +232,11 @@ mod tests {
     fn logs_return_to_the_journal_when_their_flushes_become_small() {
         let mut load = Load::on(CAPPED);
         load.run(150 * KB, 2.0);
-        assert!(load.history.syncs_itself());
+        assert!(load.speed.favors_own_syncs());
         load.run(24 * KB, 1.0);
-        assert_eq!(load.run(24 * KB, 60.0), 0.0);
+        assert!(load.run(24 * KB, 60.0) < 0.05);
+        load.run(8 * KB, 1.0);
+        assert_eq!(load.run(8 * KB, 600.0), 0.0);
     }
 
     #[test]
@@ -280,19 +247,78 @@ mod tests {
         load.run(150 * KB, 2.0);
         assert!(load.run(150 * KB, 120.0) < 0.05);
         load.disk = CAPPED;
-        load.run(150 * KB, 120.0);
+        load.run(150 * KB, 35.0);
         assert!(load.run(150 * KB, 10.0) > 0.95);
     }
 
     #[test]
     fn a_stall_changes_the_way_of_no_log() {
-        let (mut journaled, mut own) = (Load::on(SPINNING), Load::on(CAPPED));
+        let (mut journaled, mut own) = (Load::on(FEW_OPERATIONS), Load::on(CAPPED));
         journaled.run(150 * KB, 2.0);
-        journaled.note(FlushWay::Journal, 1000 * KB, 30.0);
+        journaled.note(FlushWay::Journal, 1000 * KB, 2.0);
         assert_eq!(journaled.run(150 * KB, 5.0), 0.0);
         own.run(150 * KB, 2.0);
-        own.note(FlushWay::OwnSync, 150 * KB, 30.0);
+        own.note(FlushWay::OwnSync, 150 * KB, 2.0);
         assert!(own.run(150 * KB, 5.0) > 0.99);
+    }
+
+    #[test]
+    fn light_logs_in_the_journal_do_not_hide_the_cost_of_own_syncs() {
+        let share_on = |disk| {
+            let mut load = Load { light_bytes: 300 * KB, ..Load::on(disk) };
+            load.run(200 * KB, 2.0);
+            load.run(200 * KB, 120.0)
+        };
+        assert!(share_on(FEW_OPERATIONS) < 0.05, "{}", share_on(FEW_OPERATIONS));
+        // The light logs take a third of the time.
+        assert!(share_on(CAPPED) > 0.6, "{}", share_on(CAPPED));
+    }
+
+    #[test]
+    fn own_syncs_that_a_disturbance_has_begun_come_to_an_end() {
+        for (slow_commits, recovery_seconds) in [(2, 1.0), (20, 125.0)] {
+            let mut load = Load::on(FEW_OPERATIONS);
+            load.run(200 * KB, 5.0);
+            (0..slow_commits).for_each(|_| load.note(FlushWay::Journal, 1000 * KB, 0.15));
+            load.run(200 * KB, recovery_seconds);
+            let share = load.run(200 * KB, 120.0);
+            assert!(share < 0.05, "own syncs for {share} of the time after {slow_commits}");
+        }
+    }
+
+    #[test]
+    fn a_lasting_load_loses_little_to_further_tries_of_the_journal() {
+        let share = Load::on(CAPPED).run(150 * KB, 1000.0);
+        assert!(share > 0.99, "{share}");
+    }
+
+    #[test]
+    fn a_burst_at_the_start_does_not_keep_the_logs_in_the_journal() {
+        let mut load = Load::on(Disk { sustained_mb: 1000.0, ..CAPPED });
+        load.run(150 * KB, 0.5);
+        load.disk = CAPPED;
+        load.run(150 * KB, 1.5);
+        assert!(load.run(150 * KB, 5.0) > 0.99);
+    }
+
+    #[test]
+    fn small_or_rare_commits_begin_no_trial() {
+        for (bytes, pause) in [(100 * KB, Duration::ZERO), (400 * KB, Duration::from_millis(50))] {
+            let mut load = Load::on(CAPPED);
+            for _ in 0..10_000 {
+                load.note(FlushWay::Journal, bytes, 0.001);
+                load.now += pause;
+                assert!(!load.speed.favors_own_syncs(), "{bytes} bytes");
+            }
+        }
+    }
+
+    #[test]
+    fn flushes_that_have_grown_leave_the_journal() {
+        let mut load = Load::on(CAPPED);
+        assert!(load.run(40 * KB, 100.0) < 0.05);
+        load.run(300 * KB, 35.0);
+        assert!(load.run(300 * KB, 60.0) > 0.99);
     }
 
     #[test]
@@ -308,8 +334,8 @@ mod tests {
     #[test]
     fn a_single_large_flush_or_an_unmeasured_disk_keeps_a_log_in_the_journal() {
         let mut load = Load::on(CAPPED);
-        load.run(16 * KB, 2.0);
-        assert!(!load.history.prefers_own_sync(200 * KB, &load.speed));
+        load.run(150 * KB, 2.0);
+        assert!(!FlushHistory::default().prefers_own_sync(50_000 * KB, &load.speed));
         assert!((0..100).all(|_| !load.history.prefers_own_sync(400 * KB, &DiskSpeed::default())));
     }
 

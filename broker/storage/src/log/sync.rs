@@ -173,9 +173,7 @@ impl LogSync {
                     self.folder.dir().fail(error);
                 }
             })?;
-            if let Some(bytes) = flushing.zip(end).and_then(|(start, end)| end.bytes_since(&start))
-                && self.history.lock().syncs_itself()
-            {
+            if let Some(bytes) = self.measured_bytes(*flushing, end) {
                 self.folder.dir().journal().note_own_sync(bytes, began..Instant::now());
             }
             *flushing = end;
@@ -183,6 +181,15 @@ impl LogSync {
         };
         self.notify(flushed);
         Ok(())
+    }
+
+    /// The size of a flush between these positions, if it counts towards the [`DiskSpeed`].
+    fn measured_bytes(
+        &self,
+        start: Option<FlushedPosition>,
+        end: Option<FlushedPosition>,
+    ) -> Option<u64> {
+        end?.bytes_since(&start?).filter(|_| self.history.lock().has_large_flushes())
     }
 
     /// The segments that may need a sync if the log is synced up to offset `synced`. That includes
@@ -374,6 +381,11 @@ impl LogSync {
 }
 
 impl BegunFlush<'_> {
+    /// Its size, if it counts towards the [`DiskSpeed`].
+    pub(crate) fn measured_bytes(&self) -> Option<u64> {
+        self.log.measured_bytes(*self.flushing, self.end)
+    }
+
     /// The volume was synced. Returns whether that holds for this log's files.
     pub(crate) fn end_syncs(&self) -> bool {
         self.files.iter().all(|(segment, begun)| segment.file().end_sync(begun))
