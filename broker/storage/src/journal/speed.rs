@@ -254,7 +254,7 @@ mod tests {
     #[test]
     fn a_stall_changes_the_way_of_no_log() {
         let (mut journaled, mut own) = (Load::on(FEW_OPERATIONS), Load::on(CAPPED));
-        journaled.run(150 * KB, 2.0);
+        journaled.run(150 * KB, 40.0);
         journaled.note(FlushWay::Journal, 1000 * KB, 2.0);
         assert_eq!(journaled.run(150 * KB, 5.0), 0.0);
         own.run(150 * KB, 2.0);

@@ -9,12 +9,13 @@ use std::time::{Duration, Instant};
 
 use tracing::debug;
 
-/// A way is faster if its rate is higher by this factor. The journal wins a tie: it has the lower
-/// latency.
+/// Own syncs have to be faster by this factor, since the journal has the lower latency.
 const CLEAR_GAIN: f64 = 1.1;
 
-/// Flushes may have grown since own syncs lost, which the journal's rate does not show.
-const OWN_SYNC_TRIAL_INTERVAL: Duration = Duration::from_secs(30);
+/// The journal's rate shows neither that flushes have grown nor that producers fall behind, and
+/// only then can own syncs win. The interval doubles with each trial that they lose.
+const OWN_SYNC_TRIAL_INTERVAL_MIN: Duration = Duration::from_secs(2);
+const OWN_SYNC_TRIAL_INTERVAL_MAX: Duration = Duration::from_secs(30);
 
 /// The journal may have lost because it was disturbed. Its trial halves the bandwidth, so it is
 /// rare.
@@ -35,6 +36,8 @@ pub(super) struct WayChoice {
     /// In bytes a second, when the other way was last used.
     other_rate: f64,
     last_trial: Option<Instant>,
+    /// From the last trial to the next one.
+    interval: Duration,
 }
 
 impl WayChoice {
@@ -47,11 +50,7 @@ impl WayChoice {
         if self.is_on_trial {
             return self.end_trial(rate, now);
         }
-        let interval = match self.way {
-            FlushWay::Journal => OWN_SYNC_TRIAL_INTERVAL,
-            FlushWay::OwnSync => JOURNAL_TRIAL_INTERVAL,
-        };
-        let is_due = self.last_trial.is_none_or(|last| now >= last + interval);
+        let is_due = self.last_trial.is_none_or(|last| now >= last + self.interval);
         if is_due || self.other_rate > rate * CLEAR_GAIN {
             self.is_on_trial = true;
             self.change_way(rate);
@@ -60,7 +59,7 @@ impl WayChoice {
 
     fn end_trial(&mut self, rate: f64, now: Instant) {
         let has_won = match self.way {
-            FlushWay::Journal => rate * CLEAR_GAIN >= self.other_rate,
+            FlushWay::Journal => rate >= self.other_rate,
             FlushWay::OwnSync => rate > self.other_rate * CLEAR_GAIN,
         };
         debug!(way = ?self.way, rate, other_rate = self.other_rate, has_won, "ended a trial");
@@ -69,6 +68,13 @@ impl WayChoice {
         if !has_won {
             self.change_way(rate);
         }
+        self.interval = match self.way {
+            FlushWay::OwnSync => JOURNAL_TRIAL_INTERVAL,
+            FlushWay::Journal if has_won => OWN_SYNC_TRIAL_INTERVAL_MIN,
+            FlushWay::Journal => {
+                (self.interval * 2).clamp(OWN_SYNC_TRIAL_INTERVAL_MIN, OWN_SYNC_TRIAL_INTERVAL_MAX)
+            }
+        };
     }
 
     fn change_way(&mut self, rate: f64) {
@@ -84,18 +90,45 @@ impl WayChoice {
 mod tests {
     use super::*;
 
+    /// Notes the rates, each at its second, and returns the way after the last one.
+    fn way_after(rates: &[(u64, f64)]) -> FlushWay {
+        let (mut choice, began) = (WayChoice::default(), Instant::now());
+        for (second, rate) in rates {
+            choice.note_rate(*rate, began + Duration::from_secs(*second));
+        }
+        choice.way()
+    }
+
+    const OWN_SYNCS_WIN: &[(u64, f64)] = &[(0, 60.0), (0, 110.0)];
+
     #[test]
     fn the_journal_wins_a_tie() {
+        assert_eq!(way_after(&[(0, 100.0), (0, 105.0)]), FlushWay::Journal);
+        assert_eq!(way_after(OWN_SYNCS_WIN), FlushWay::OwnSync);
+        let rates = [OWN_SYNCS_WIN, &[(120, 40.0), (120, 40.0)]].concat();
+        assert_eq!(way_after(&rates), FlushWay::Journal);
+    }
+
+    #[test]
+    fn a_steady_load_just_above_the_journals_limit_does_not_stay_in_the_journal() {
+        let too_slow = [(120, 66.0), (120, 62.0)];
+        assert_eq!(way_after(&[OWN_SYNCS_WIN, &too_slow].concat()), FlushWay::OwnSync);
+        let helped_by_a_burst = [(120, 66.0), (120, 67.0), (122, 62.0), (122, 80.0)];
+        assert_eq!(way_after(&[OWN_SYNCS_WIN, &helped_by_a_burst].concat()), FlushWay::OwnSync);
+    }
+
+    #[test]
+    fn own_syncs_that_keep_losing_are_tried_less_and_less_often() {
         let (mut choice, began) = (WayChoice::default(), Instant::now());
-        let mut way_after_trial = |rates: [f64; 2], now| {
-            for rate in rates {
-                choice.note_rate(rate, now);
+        let mut trials = Vec::new();
+        for second in 0..100 {
+            let now = began + Duration::from_secs(second);
+            choice.note_rate(100.0, now);
+            if choice.way() == FlushWay::OwnSync {
+                trials.push(second);
+                choice.note_rate(50.0, now);
             }
-            choice.way()
-        };
-        assert_eq!(way_after_trial([100.0, 105.0], began), FlushWay::Journal);
-        assert_eq!(way_after_trial([60.0, 105.0], began), FlushWay::OwnSync);
-        let later = began + JOURNAL_TRIAL_INTERVAL;
-        assert_eq!(way_after_trial([105.0, 100.0], later), FlushWay::Journal);
+        }
+        assert_eq!(trials, [0, 2, 6, 14, 30, 60, 90]);
     }
 }
