@@ -188,7 +188,6 @@ impl Log {
         self.config.store(config);
     }
 
-    #[cfg(test)]
     pub(super) fn log_folder(&self) -> &LogFolder {
         &self.folder
     }

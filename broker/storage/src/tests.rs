@@ -18,6 +18,7 @@ mod model;
 mod movements;
 mod open_files;
 mod power;
+mod prepending;
 mod reading;
 mod recovery;
 mod search;

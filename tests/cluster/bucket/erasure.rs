@@ -82,7 +82,9 @@ async fn a_key_whose_tombstone_came_and_went_while_the_bucket_was_down_is_not_re
     restore(&rig).await.unwrap();
     rig.brokers.start_broker(1).await.unwrap();
     rig.reconnect().await;
-    assert!(!rig.consume(TOPIC).await.contains(&VICTIM));
+    let restored = rig.consume(TOPIC).await;
+    assert!(!restored.contains(&VICTIM));
+    assert!(restored.starts_with(&Vec::from_iter(0..40)), "{restored:?}");
     rig.brokers.stop().await;
 }
 

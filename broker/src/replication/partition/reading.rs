@@ -134,24 +134,22 @@ impl Partition {
             let leader_epoch = leader_epoch.unwrap_or(-1);
             Ok(Some(TimestampedOffset { offset, timestamp: -1, leader_epoch }))
         };
-        let found = match timestamp {
-            outcome::LATEST => return at(log.log_end_offset(), Some(self.leader_epoch())),
+        match timestamp {
+            outcome::LATEST => at(log.log_end_offset(), Some(self.leader_epoch())),
             outcome::EARLIEST => {
                 let start = self.known_start().ok_or(ErrorCode::OffsetNotAvailable)?;
-                return at(start, self.epoch_at(start));
+                at(start, self.epoch_at(start))
             }
             outcome::EARLIEST_LOCAL => {
                 let start = log.log_start_offset().max(self.log_start_offset());
-                return at(start, self.epoch_at(start));
+                at(start, self.epoch_at(start))
             }
-            outcome::MAX_TIMESTAMP => self.with_log(|log| log.offset_of_max_timestamp()),
+            outcome::MAX_TIMESTAMP | 0.. => self.search_time(timestamp),
             ..0 => {
                 let offset = self.tiered_offset(timestamp);
-                return offset.map_or(Ok(None), |offset| at(offset, self.epoch_at(offset)));
+                offset.map_or(Ok(None), |offset| at(offset, self.epoch_at(offset)))
             }
-            timestamp => self.with_log(|log| log.offset_for_timestamp(timestamp)),
-        };
-        self.with_remote_time(timestamp, found.map_err(|_| ErrorCode::KafkaStorageError)?)
+        }
     }
 
     /// Answers ListOffsets for one partition. `timestamp` is a time or one of the special values -1
@@ -191,19 +189,13 @@ impl Partition {
                 let start = self.log().log_start_offset().max(self.log_start_offset());
                 return Ok(Some(at(start, self.epoch_at(start))));
             }
-            outcome::MAX_TIMESTAMP => self.with_log(|log| log.offset_of_max_timestamp()),
+            outcome::MAX_TIMESTAMP | 0.. => self.search_time(timestamp)?,
             ..0 => {
                 let offset = self.tiered_offset(timestamp);
                 return Ok(offset.map(|offset| at(offset, self.epoch_at(offset))));
             }
-            timestamp => self.with_log(|log| log.offset_for_timestamp(timestamp)),
         };
-        let found = found.map_err(|error| {
-            let partition = &self.topic_partition;
-            tracing::error!(%partition, %error, "cannot search by timestamp");
-            ErrorCode::KafkaStorageError
-        })?;
-        let found = self.with_remote_time(timestamp, found)?.filter(|found| found.offset < end);
+        let found = found.filter(|found| found.offset < end);
         if found.is_none() && !is_settled {
             return Err(ErrorCode::OffsetNotAvailable);
         }

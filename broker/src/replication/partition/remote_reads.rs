@@ -147,9 +147,13 @@ impl Partition {
         self.log_start_offset()..self.log().log_start_offset()
     }
 
-    /// Looks for a time, or for the largest timestamp, before the local start.
-    async fn find_remote(&self, timestamp: i64) -> Result<Option<TimestampedOffset>, BucketError> {
-        let (offsets, manifest) = (self.remote_offsets(), self.manifest().await?);
+    /// Looks for a time, or for the largest timestamp, in the bucket.
+    async fn find_remote(
+        &self,
+        timestamp: i64,
+        offsets: Range<i64>,
+    ) -> Result<Option<TimestampedOffset>, BucketError> {
+        let manifest = self.manifest().await?;
         if manifest.end_offset < offsets.end {
             return Err(BucketError::Outdated);
         }
@@ -172,24 +176,45 @@ impl Partition {
     /// partitions can wait side by side.
     pub(crate) async fn prepare_lookup(&self, timestamp: i64) -> Result<(), ErrorCode> {
         let timeout = self.remote().map_err(|error| self.remote_failed(&error))?.timeout();
-        let found = tokio::time::timeout(timeout, self.find_remote(timestamp)).await;
+        let search = self.find_remote(timestamp, self.remote_offsets());
+        let found = tokio::time::timeout(timeout, search).await;
         let found = found.map_err(|_| ErrorCode::RequestTimedOut)?;
         found.map(drop).map_err(|error| self.remote_failed(&error))
     }
 
-    /// Combines the result of a lookup in the log with one in the bucket. In this order, an
-    /// eviction in between hides nothing. Waits on the calling thread.
-    pub(super) fn with_remote_time(
+    fn find_local(&self, timestamp: i64) -> Result<Option<TimestampedOffset>, ErrorCode> {
+        let found = self.with_log(|log| match timestamp {
+            MAX_TIMESTAMP => log.offset_of_max_timestamp(),
+            timestamp => log.offset_for_timestamp(timestamp),
+        });
+        found.map_err(|error| {
+            let partition = &self.topic_partition;
+            tracing::error!(%partition, %error, "cannot search by timestamp");
+            ErrorCode::KafkaStorageError
+        })
+    }
+
+    /// Looks for a time, or for the largest timestamp, in the log and then in the bucket. In this
+    /// order, an eviction in between hides nothing. Waits on the calling thread.
+    pub(super) fn search_time(
         self: &Arc<Self>,
         timestamp: i64,
-        local: Option<TimestampedOffset>,
     ) -> Result<Option<TimestampedOffset>, ErrorCode> {
-        if !self.has_remote_part() {
+        let (local, offsets) = loop {
+            let searched_from = self.log().log_start_offset();
+            let (local, offsets) = (self.find_local(timestamp)?, self.remote_offsets());
+            // Otherwise records were downloaded meanwhile, and neither search would cover them.
+            if offsets.end >= searched_from {
+                break (local, offsets);
+            }
+        };
+        if !self.has_remote_part_before(&self.log(), offsets.end) {
             return Ok(local);
         }
         let (remote, partition) =
             (self.remote().map_err(|it| self.remote_failed(&it))?, self.clone());
-        let found = remote.wait(Box::pin(async move { partition.find_remote(timestamp).await }));
+        let found =
+            remote.wait(Box::pin(async move { partition.find_remote(timestamp, offsets).await }));
         let found =
             found.ok_or(ErrorCode::RequestTimedOut)?.map_err(|it| self.remote_failed(&it))?;
         let is_first = |found: &TimestampedOffset| {

@@ -98,8 +98,11 @@ impl Partition {
 
     /// Where the partition starts if its log starts at `local_start`; see [`rules::log_start`].
     pub(super) fn start_with(&self, log: &Log, local_start: i64) -> Option<i64> {
-        let start = rules::log_start(local_start, log.is_evicted(), self.pointer().as_deref());
-        if !log.is_evicted() || self.tier.leader_start.load(Ordering::Relaxed) < local_start {
+        let pointer = self.pointer();
+        let is_evicted =
+            if pointer.is_some() { log.was_evicted_before(local_start) } else { log.is_evicted() };
+        let start = rules::log_start(local_start, is_evicted, pointer.as_deref());
+        if !is_evicted || self.tier.leader_start.load(Ordering::Relaxed) < local_start {
             return start;
         }
         // A leader that has all records has deleted those before, and its pointer is behind.
@@ -115,8 +118,11 @@ impl Partition {
     /// Whether some records are only in the bucket.
     pub(crate) fn has_remote_part(&self) -> bool {
         let log = self.log();
-        let local_start = log.log_start_offset();
-        self.start_with(&log, local_start).is_none_or(|start| start < local_start)
+        self.has_remote_part_before(&log, log.log_start_offset())
+    }
+
+    pub(super) fn has_remote_part_before(&self, log: &Log, local_start: i64) -> bool {
+        self.start_with(log, local_start).is_none_or(|start| start < local_start)
     }
 
     /// Whether a deletion has to move the pointer before the log's start. Otherwise it could not be
@@ -166,7 +172,8 @@ impl Partition {
             stable_end: last_stable_offset.min(offsets.flushed).min(gap.unwrap_or(i64::MAX)),
             end: offsets.end,
             // A start that has moved because segments were lost is no deletion either.
-            is_evicted: self.has_remote_part() || missing.iter().any(|it| it.first < offsets.start),
+            is_evicted: self.has_remote_part_before(&log, offsets.start)
+                || missing.iter().any(|it| it.first < offsets.start),
             bytes: log.size_bytes(),
             cleaned: offsets.cleaned.max(offsets.expired),
             expired: offsets.expired,

@@ -16,6 +16,7 @@ use crate::disk::discard::{Discard, Reason};
 use crate::disk::files::{FileSystem, OpenFolder};
 use crate::error::StorageError;
 use crate::formats::checkpoints::{PARTITION_METADATA_FILE, write_topic_id};
+use crate::segment::{CLEANED_SUFFIX, SEGMENT_SUFFIXES, segment_file};
 
 #[derive(Debug)]
 pub(crate) struct LogFolder {
@@ -100,6 +101,23 @@ impl LogFolder {
     /// The only way to drop records of this log.
     pub(crate) fn discard(&self, reason: Reason) -> Discard<'_> {
         Discard::new(self.dir.trash(), &self.topic_partition, self.topic_id(), reason)
+    }
+
+    /// Removes an unused `.cleaned` segment, or takes the directory offline. With one left over,
+    /// recovery would treat a later `.swap` segment as incomplete, and remove it although its
+    /// sources are gone.
+    pub(crate) fn remove_cleaned(&self, base_offset: i64) {
+        // After a disk failure nothing is touched any more; the next start removes the files.
+        if self.dir.check_online().is_err() {
+            return;
+        }
+        for suffix in SEGMENT_SUFFIXES {
+            let name = format!("{suffix}{CLEANED_SUFFIX}");
+            let path = segment_file(&self.path, base_offset, &name);
+            if let Err(error) = self.file_system().remove(&path) {
+                return self.dir.fail(&StorageError::io("remove", &path)(error));
+            }
+        }
     }
 
     /// Whether the log may be read and written.

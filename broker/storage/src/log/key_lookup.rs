@@ -30,6 +30,10 @@ impl Log {
         let [segment, later @ ..] = segments_from(&all, offsets.start) else {
             return Candidates::all(offsets);
         };
+        // Those records are in the bucket, which has no key indexes.
+        if offsets.start < segment.base_offset() {
+            return Candidates::all(offsets.start..offsets.end.min(segment.base_offset()));
+        }
         let end_offset =
             later.first().map_or(offsets.end, |next| next.base_offset().min(offsets.end));
         let topic_id = self.topic_id().unwrap_or_default();

@@ -16,7 +16,7 @@ use super::producers::{ProducerBatch, ProducerState, Producers, snapshot};
 pub use super::writer::RetentionLimits;
 use crate::error::StorageError;
 use crate::formats::leader_epochs::{EpochEntry, LeaderEpochs};
-use crate::segment::{CLEANED_SUFFIX, SEGMENT_SUFFIXES, Segment, segment_file};
+use crate::segment::Segment;
 
 pub const EVICTED_FILE: &str = "evicted";
 
@@ -84,6 +84,13 @@ impl Log {
     /// Whether records before the log's start may be in the bucket.
     pub fn is_evicted(&self) -> bool {
         self.is_evicted.load(Ordering::Acquire)
+    }
+
+    /// [`Log::is_evicted`] for a `start` that was read earlier. The records before it may have come
+    /// back since, and must not pass for deleted.
+    pub fn was_evicted_before(&self, start: i64) -> bool {
+        // In this order: the start falls before the mark is removed.
+        self.is_evicted() || self.log_start_offset() < start
     }
 
     /// On disk when this returns.
@@ -203,11 +210,16 @@ impl Log {
     }
 
     /// Puts records before the log's start, as a segment of their own. Returns `false` if the log
-    /// does not start at their end any more. The offsets must span less than 2^31.
+    /// does not start at their end any more, or is being compacted. The offsets must span less
+    /// than 2^31.
     ///
     /// The segment counts once the lower start is on disk. Until then, a crash leaves temporary
     /// files or a complete segment before the start, which retention removes.
     pub fn prepend(&self, records: EarlierRecords, now_ms: i64) -> Result<bool, StorageError> {
+        // A pass from before the eviction may use the same temporary files.
+        if self.cleaning.is_in_progress() {
+            return Ok(false);
+        }
         let corrupt = |what: String| StorageError::Corrupt { path: self.folder().into(), what };
         let all = batches(records.batches.clone()).collect::<Result<Vec<_>, _>>();
         let all = all.map_err(|error| corrupt(error.to_string()))?;
@@ -221,10 +233,9 @@ impl Log {
             let (offsets, seed) = (records.base_offset..records.end_offset, &records.producers.0);
             self.writer()?.prepend(base, offsets, &epochs, seed, now_ms)
         });
-        for suffix in SEGMENT_SUFFIXES {
-            let path = segment_file(self.folder(), base, &format!("{suffix}{CLEANED_SUFFIX}"));
-            // Recovery removes what is left.
-            let _ = self.folder.file_system().remove(&path);
+        // Once the segment is in the log, files with these names are the cleaner's.
+        if !matches!(prepended, Ok(true)) {
+            self.folder.remove_cleaned(base);
         }
         prepended
     }

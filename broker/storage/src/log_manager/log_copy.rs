@@ -52,8 +52,9 @@ impl Log {
         self.set_high_watermark(source.high_watermark());
         // The copy evicts later, where its own segments end. Downloads could not continue a log
         // that starts inside of a segment, and no snapshot would have the producers there.
-        if !source.is_evicted() {
-            self.advance_log_start_offset(source.log_start_offset().min(self.high_watermark()))?;
+        let start = source.log_start_offset();
+        if !source.was_evicted_before(start) {
+            self.advance_log_start_offset(start.min(self.high_watermark()))?;
         }
         Ok(size)
     }

@@ -169,6 +169,32 @@ fn output_that_cannot_be_removed_takes_the_directory_offline() {
     assert!(log.dir().check_online().is_err());
 }
 
+/// Removes the output of compaction just before it is complete.
+#[derive(Debug)]
+struct OutputRemover;
+
+impl FaultHook for OutputRemover {
+    fn before(&self, operation: FileOperation, path: &Path, _length: usize) -> Verdict {
+        if operation == FileOperation::SyncData && path.to_string_lossy().ends_with(".log.cleaned")
+        {
+            std::fs::remove_file(path).unwrap();
+        }
+        Verdict::Proceed
+    }
+}
+
+#[test]
+fn output_that_has_vanished_replaces_no_segment() {
+    let file_system = FileSystem::with_hook(Arc::new(OutputRemover));
+    let fixture = Fixture { file_system, ..Fixture::new(compacted()) };
+    let log = fixture.open();
+    put(&log, BatchOptions::default(), &[("a", Some("1")), ("a", Some("2"))]);
+    roll(&log);
+    assert!(clean_at(&log, NOW_MS, 1 << 16).unwrap().is_err());
+    drop(log);
+    assert_eq!(contents(&fixture.open()), "a=1@0 a=2@1");
+}
+
 /// A disk without room for the output of compaction of one log.
 #[derive(Debug)]
 struct NoRoomFor(&'static str);

@@ -7,7 +7,7 @@ use ottla_protocol::record_batch::BatchHeader;
 use tracing::debug;
 
 use super::super::super::error::StorageError;
-use super::super::super::segment::{CLEANED_SUFFIX, SEGMENT_SUFFIXES, Segment, segment_file};
+use super::super::super::segment::Segment;
 use super::super::batch_writer::BatchWriter;
 use super::super::filter::{Judge, Remains};
 use super::super::transactions::BatchDecision;
@@ -23,12 +23,8 @@ impl Pass<'_> {
         let written = self.write_cleaned(base_offset, sources).and_then(|bytes_after| {
             if self.replace(sources)? { Ok(bytes_after) } else { Err(CleanError::Overtaken) }
         });
-        let bytes_after = written.inspect_err(|_| {
-            // After a disk failure nothing is touched any more; the next start removes the files.
-            if self.log.dir().check_online().is_ok() {
-                self.remove_cleaned(base_offset);
-            }
-        })?;
+        let bytes_after =
+            written.inspect_err(|_| self.log.log_folder().remove_cleaned(base_offset))?;
         let bytes_before: u64 = sources.iter().map(|segment| segment.size()).sum();
         debug!(
             log = %self.log.topic_partition(), base_offset, segments = sources.len(), bytes_before,
@@ -58,18 +54,6 @@ impl Pass<'_> {
             now_ms: self.now_ms,
             due_ms: self.now_ms.saturating_add(self.log.config().file_delete_delay_ms),
         })
-    }
-
-    /// Takes the directory offline if that fails. With a `.log.cleaned` left over, recovery would
-    /// treat a later `.swap` segment as incomplete, and remove it although its sources are gone.
-    fn remove_cleaned(&self, base_offset: i64) {
-        for suffix in SEGMENT_SUFFIXES {
-            let name = format!("{suffix}{CLEANED_SUFFIX}");
-            let path = segment_file(self.log.folder(), base_offset, &name);
-            if let Err(error) = self.log.dir().file_system().remove(&path) {
-                return self.log.dir().fail(&StorageError::io("remove", &path)(error));
-            }
-        }
     }
 
     /// Writes what remains of some segments to a `.cleaned` one, and syncs it. Returns its size.

@@ -75,7 +75,8 @@ impl LogWriter {
         let (file_system, path) = (folder.file_system(), folder.path());
         let rename = |suffix: &str, from: &str, to: &str| {
             let from = segment_file(path, base_offset, &format!("{suffix}{from}"));
-            if !file_system.exists(&from) {
+            // Indexes are optional. Without the batches, an empty segment would replace the old ones.
+            if suffix != ".log" && !file_system.exists(&from) {
                 return Ok(());
             }
             let to = segment_file(path, base_offset, &format!("{suffix}{to}"));
@@ -84,7 +85,7 @@ impl LogWriter {
         let sync = || file_system.sync_folder(path).map_err(StorageError::io("flush", path));
         rename(".log", CLEANED_SUFFIX, SWAP_SUFFIX)?;
         sync()?;
-        for suffix in SEGMENT_SUFFIXES {
+        for suffix in SEGMENT_SUFFIXES.into_iter().filter(|suffix| *suffix != ".log") {
             rename(suffix, CLEANED_SUFFIX, SWAP_SUFFIX)?;
         }
         let replacement = segment_file(path, base_offset, &format!(".log{SWAP_SUFFIX}"));

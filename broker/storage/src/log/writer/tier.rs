@@ -65,7 +65,7 @@ impl LogWriter {
             // The batches first: indexes without them would pass for a segment that was lost.
             for suffix in SEGMENT_SUFFIXES {
                 let from = segment_file(path, base, &format!("{suffix}{CLEANED_SUFFIX}"));
-                if file_system.exists(&from) {
+                if suffix == ".log" || file_system.exists(&from) {
                     file_system.rename(&from, &segment_file(path, base, suffix))?;
                 }
                 if suffix == ".log" {
