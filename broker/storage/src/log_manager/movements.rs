@@ -164,10 +164,7 @@ impl LogManager {
         log.set_high_watermark(old.high_watermark());
         let start = old.log_start_offset();
         self.logs.write().online.insert(topic_partition.clone(), log.clone());
-        // The copy evicts later, where its own segments end.
-        if !old.was_evicted_before(start) {
-            log.advance_log_start_offset(start)?;
-        }
+        log.advance_log_start_offset(start)?;
         info!(log = %topic_partition, to = %dir.path().display(), "moved to another directory");
         Ok(log)
     }

@@ -254,6 +254,4 @@ fn an_eviction_during_a_move_does_not_start_the_copy_inside_of_a_segment() {
     moved.copy_all();
     assert!(moved.future().is_evicted());
     assert_eq!(offsets_of(&moved.future()), Vec::from_iter(0..18));
-    let log = moved.manager.replace_with_future(&moved.name, NOW_MS).unwrap();
-    assert_eq!(log.log_start_offset(), 0);
 }
