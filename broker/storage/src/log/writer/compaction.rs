@@ -75,7 +75,7 @@ impl LogWriter {
         let (file_system, path) = (folder.file_system(), folder.path());
         let rename = |suffix: &str, from: &str, to: &str| {
             let from = segment_file(path, base_offset, &format!("{suffix}{from}"));
-            // Indexes are optional. Without the batches, an empty segment would replace the old ones.
+            // Without the batches, an empty segment would replace the old ones.
             if suffix != ".log" && !file_system.exists(&from) {
                 return Ok(());
             }
