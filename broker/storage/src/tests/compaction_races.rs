@@ -191,7 +191,8 @@ fn output_that_has_vanished_replaces_no_segment() {
     put(&log, BatchOptions::default(), &[("a", Some("1")), ("a", Some("2"))]);
     roll(&log);
     assert!(clean_at(&log, NOW_MS, 1 << 16).unwrap().is_err());
-    drop(log);
+    // The thread that reports the failure may still hold the directory.
+    log.dir().unlock();
     assert_eq!(contents(&fixture.open()), "a=1@0 a=2@1");
 }
 
