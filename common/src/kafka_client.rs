@@ -39,7 +39,7 @@ pub struct ClientOptions {
     /// The timeout for connecting, including the negotiation of versions, in milliseconds.
     pub connect_timeout_ms: u64,
     /// The timeout for a response, in milliseconds. When it expires the connection is closed, since
-    /// all later responses would be delayed too.
+    /// all later responses would be delayed too. It restarts when a part of a response arrives.
     pub request_timeout_ms: u64,
     /// The limit on requests in flight per connection.
     pub in_flight_max: usize,

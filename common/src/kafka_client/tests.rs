@@ -255,6 +255,30 @@ async fn a_request_that_times_out_closes_the_connection() {
     assert!(connection.is_closed());
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_slow_response_times_out_only_when_it_stops_arriving() {
+    let options = ClientOptions { request_timeout_ms: 1_000, ..ClientOptions::default() };
+    let (connection, mut broker) = connected(options).await;
+    let slow = connection.dispatch(i16::MAX, &heartbeat(1)).await.unwrap();
+    let queued = connection.dispatch(i16::MAX, &heartbeat(2)).await.unwrap();
+    let stalled = connection.dispatch(i16::MAX, &heartbeat(3)).await.unwrap();
+    let mut bytes = Vec::<u8>::new();
+    for _ in 0..3 {
+        let (header, _) = broker.receive_heartbeat().await;
+        let response = HeartbeatResponse::default();
+        let frame = encode_response(header.api_version, header.correlation_id, &response).unwrap();
+        bytes.extend_from_slice(&frame.to_bytes().unwrap());
+    }
+    bytes.pop();
+    for byte in bytes {
+        tokio::time::sleep(std::time::Duration::from_millis(300)).await;
+        broker.stream.write_u8(byte).await.unwrap();
+    }
+    slow.await.unwrap();
+    queued.await.unwrap();
+    assert!(matches!(stalled.await, Err(ClientError::TimedOut { .. })));
+}
+
 #[tokio::test]
 async fn a_response_over_the_limit_closes_the_connection() {
     let options = ClientOptions { response_bytes_max: 1_000, ..ClientOptions::default() };

@@ -7,7 +7,7 @@ use std::io::IoSlice;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Buf, Bytes};
+use bytes::{Buf, Bytes, BytesMut};
 use futures_util::StreamExt;
 use ottla_protocol::frame::{EncodedFrame, FrameCodec, FrameError};
 use ottla_protocol::wire::Segment;
@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use tokio::time::{Instant, timeout};
-use tokio_util::codec::FramedRead;
+use tokio_util::codec::{Decoder, FramedRead};
 use tokio_util::sync::CancellationToken;
 
 use super::ClientOptions;
@@ -93,7 +93,9 @@ impl Shared {
             stop: CancellationToken::new(),
         });
         let (read_half, write_half) = tokio::io::split(stream);
-        let frames = FramedRead::new(read_half, FrameCodec::new(options.response_bytes_max));
+        let codec = FrameCodec::new(options.response_bytes_max);
+        let frames =
+            FramedRead::new(read_half, ResponseDecoder { codec, progress_at: Instant::now() });
         tasks::spawn(read_answers(Arc::clone(&shared), frames));
         tasks::spawn(write_requests(Arc::clone(&shared), write_half, requests));
         shared
@@ -195,7 +197,28 @@ impl Shared {
     }
 }
 
-async fn read_answers<R>(shared: Arc<Shared>, mut frames: FramedRead<R, FrameCodec>)
+/// Notes the progress of a response that arrives in parts. A large one on a slow line must not time
+/// out, since its retry would be no faster.
+struct ResponseDecoder {
+    codec: FrameCodec,
+    /// When a read last ended in the middle of a response.
+    progress_at: Instant,
+}
+
+impl Decoder for ResponseDecoder {
+    type Item = Bytes;
+    type Error = FrameError;
+
+    fn decode(&mut self, bytes: &mut BytesMut) -> Result<Option<Bytes>, FrameError> {
+        let frame = self.codec.decode(bytes)?;
+        if frame.is_none() && !bytes.is_empty() {
+            self.progress_at = Instant::now();
+        }
+        Ok(frame)
+    }
+}
+
+async fn read_answers<R>(shared: Arc<Shared>, mut frames: FramedRead<R, ResponseDecoder>)
 where
     R: AsyncRead + Unpin,
 {
@@ -206,11 +229,14 @@ where
     loop {
         tokio::select! {
             () = shared.stop.cancelled() => return shared.fail("the connection was closed"),
-            () = &mut timer => match shared.deadline() {
-                Some(deadline) if deadline <= Instant::now() => return shared.time_out(),
-                Some(deadline) => timer.as_mut().reset(deadline),
-                None => timer.as_mut().reset(Instant::now() + shared.request_timeout),
-            },
+            () = &mut timer => {
+                let stalled_at = frames.decoder().progress_at + shared.request_timeout;
+                match shared.deadline().map(|deadline| deadline.max(stalled_at)) {
+                    Some(deadline) if deadline <= Instant::now() => return shared.time_out(),
+                    Some(deadline) => timer.as_mut().reset(deadline),
+                    None => timer.as_mut().reset(Instant::now() + shared.request_timeout),
+                }
+            }
             frame = frames.next() => {
                 let reason = match frame {
                     Some(Ok(frame)) => match shared.deliver(frame) {
@@ -253,7 +279,7 @@ async fn write_requests<W>(
             outgoing.push(next);
         }
         // Requests without a response have no deadline, so the write needs its own timeout. It
-        // never expires before the deadline of a request that has one.
+        // never expires before the initial deadline of a request that has one.
         let write = timeout(shared.request_timeout, async {
             writer.write_all_buf(&mut outgoing).await?;
             writer.flush().await
