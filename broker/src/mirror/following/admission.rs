@@ -10,11 +10,11 @@ use ottla_common::types::TopicPartition;
 use ottla_groups::shard::{GroupShard, GroupTurn};
 use tokio::time::timeout;
 
-use super::offsets::BROKER_TIMEOUT;
 use super::offsets::consumers::{commit, stored};
 use crate::groups::partition_of;
 use crate::mirror::link::Link;
 use crate::mirror::ownership::Owner;
+use crate::mirror::source::groups::BROKER_TIMEOUT;
 
 /// How long a group's first member waits for the next round, if the last can stand in for it.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(2);

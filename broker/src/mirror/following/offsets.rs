@@ -17,7 +17,7 @@ use futures_util::future::join_all;
 use ottla_common::mirror::MirrorState;
 use ottla_common::mirror::comparison::Aspect;
 use ottla_protocol::ErrorCode;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::clamping;
 use crate::internal_topics::partition_for;
@@ -31,9 +31,6 @@ use copy::GroupCopy;
 /// With the time that a round takes, offsets are less than a second old.
 const ROUND_INTERVAL: Duration = Duration::from_millis(400);
 const ROUND_PAUSE: Duration = Duration::from_millis(20);
-
-/// How long one broker of the source may hold up the groups of the others.
-pub(super) const BROKER_TIMEOUT: Duration = Duration::from_secs(5);
 
 type GroupFilter<'a> = &'a (dyn Fn(&str) -> bool + Sync);
 
@@ -155,10 +152,7 @@ async fn store(
 /// The groups of the brokers that answer, and why another has not.
 async fn read(source: &Source, is_wanted: GroupFilter<'_>) -> (SourceGroups, Option<OffsetsError>) {
     let brokers: Vec<_> = source.cluster.metadata().brokers.keys().copied().collect();
-    let asked = brokers.into_iter().map(|broker| async move {
-        let read = timeout(BROKER_TIMEOUT, source.groups_of(broker, is_wanted)).await;
-        read.map_err(|_| OffsetsError::TimedOut(broker))?.map_err(OffsetsError::Client)
-    });
+    let asked = brokers.into_iter().map(|broker| source.groups_of(broker, is_wanted));
     let answers = join_all(asked.collect::<Vec<_>>()).await;
     let mut failure = answers.is_empty().then_some(OffsetsError::NoBrokers);
     let mut all = SourceGroups::new();

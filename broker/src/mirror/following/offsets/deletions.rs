@@ -13,12 +13,12 @@ use ottla_common::mirror::comparison::Aspect;
 use ottla_common::types::TopicPartition;
 use tokio::time::{sleep, timeout};
 
+use super::GroupFilter;
 use super::consumers::stored;
-use super::{BROKER_TIMEOUT, GroupFilter};
 use crate::mirror::error::OffsetsError;
 use crate::mirror::link::Link;
 use crate::mirror::source::Source;
-use crate::mirror::source::groups::{SourceGroup, SourceGroups};
+use crate::mirror::source::groups::{BROKER_TIMEOUT, SourceGroup, SourceGroups};
 
 /// The groups that one round asks about.
 const GROUPS_MAX: usize = 50;
