@@ -46,6 +46,11 @@ impl Followed {
 }
 
 impl Round {
+    /// Whether it has tried to read all groups of this partition of `__consumer_offsets`.
+    pub(super) fn covers(&self, shard: i32) -> bool {
+        self.complete_at.is_some() && self.shards.contains(&shard)
+    }
+
     pub(super) fn groups(&self) -> Vec<MirroredGroup> {
         let groups = self.groups.values().filter(|group| group.uses_link());
         groups.map(|group| group.status.clone()).collect()

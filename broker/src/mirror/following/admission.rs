@@ -39,11 +39,16 @@ pub(in crate::mirror) async fn admits(link: &Link, group: &str) -> bool {
 
 async fn is_at_source(link: &Link, group: &str, shard: i32) -> bool {
     let (_joining, last) = (link.groups.join(group), link.groups.last());
-    let is_known = last.complete_at.is_some() && last.shards.contains(&shard);
+    let is_known = last.covers(shard);
     let patience = if is_known { JOIN_TIMEOUT } else { JOIN_TIMEOUT + BROKER_TIMEOUT };
     let round = timeout(patience, link.groups.next()).await.ok();
+    let is_late = round.is_none() && link.value().is_some_and(|value| !value.is_paused);
     let is_certain = round.as_ref().is_some_and(|round| round.failure.is_none());
     let (round, image) = (round.unwrap_or_else(|| link.groups.last()), link.local.image.load());
+    // The first round over many groups can outlast the wait, and may yet find members.
+    if is_late && !round.covers(shard) {
+        return image.mirrors.topics_of(&link.name).any(|(_, mirror)| !mirror.state.is_open());
+    }
     let Some(followed) = round.groups.get(group).filter(|it| it.status.has_members_at_source)
     else {
         return false;
