@@ -367,14 +367,17 @@ impl Driver {
                     let Some(command) = command else { return "the client was dropped".to_owned() };
                     self.handle_command(command, connection).await
                 }
-                _ = ticks.tick() => match timer.tick(Instant::now()) {
-                    HeartbeatAction::Wait => Ok(()),
-                    HeartbeatAction::Send => {
-                        let ping = PendingRequest::Ping { sent_at_ms: monotonic_ms() };
-                        self.send(connection, Request::Ping, ping).await
-                    }
-                    HeartbeatAction::SwitchMember => {
-                        return "the member does not respond".to_owned();
+                _ = ticks.tick() => {
+                    timer.bytes_buffered(connection.frames.read_buffer().len());
+                    match timer.tick(Instant::now()) {
+                        HeartbeatAction::Wait => Ok(()),
+                        HeartbeatAction::Send => {
+                            let ping = PendingRequest::Ping { sent_at_ms: monotonic_ms() };
+                            self.send(connection, Request::Ping, ping).await
+                        }
+                        HeartbeatAction::SwitchMember => {
+                            return "the member does not respond".to_owned();
+                        }
                     }
                 }
             };

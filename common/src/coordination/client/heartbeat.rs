@@ -21,7 +21,7 @@ pub(crate) const TICKS_PER_INTERVAL: u32 = 4;
 pub(crate) enum HeartbeatAction {
     Wait,
     Send,
-    /// No frame has arrived for a whole interval after a heartbeat. There is still time to switch
+    /// Nothing has arrived for a whole interval after a heartbeat. There is still time to switch
     /// to another member before the session expires.
     SwitchMember,
 }
@@ -33,17 +33,28 @@ pub(crate) struct HeartbeatTimer {
     sent_at: Instant,
     /// Ticks since the first unanswered heartbeat, if there is one.
     unanswered_ticks: Option<u32>,
+    /// The bytes of an incomplete frame at the last tick.
+    buffered: usize,
 }
 
 impl HeartbeatTimer {
     /// A new connection counts as an answered heartbeat.
     pub(crate) fn new(interval: Duration, now: Instant) -> Self {
-        Self { interval, sent_at: now, unanswered_ticks: None }
+        Self { interval, sent_at: now, unanswered_ticks: None, buffered: 0 }
     }
 
     /// Records that a frame has arrived.
     pub(crate) fn frame_received(&mut self) {
         self.unanswered_ticks = None;
+    }
+
+    /// Records how many bytes of the next frame have arrived. On a slow line, a page of a snapshot
+    /// can take longer than an interval, and another member would start the snapshot over.
+    pub(crate) fn bytes_buffered(&mut self, buffered: usize) {
+        if buffered > self.buffered {
+            self.unanswered_ticks = None;
+        }
+        self.buffered = buffered;
     }
 
     /// Must be called [`TICKS_PER_INTERVAL`] times per interval; a call may come late.

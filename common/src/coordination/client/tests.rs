@@ -1,16 +1,70 @@
 //! Runs a client against a minimal member.
 
+use bytes::BytesMut;
 use futures_util::{SinkExt, StreamExt};
-use tokio::io::AsyncReadExt;
-use tokio::net::TcpListener;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
 use tokio_util::codec::Framed;
 
-use super::super::codec::MessageCodec;
+use super::super::codec::{MessageCodec, encode_frame};
 use super::super::protocol::{
-    ClientHello, PREAMBLE, PROTOCOL_VERSION, RequestFrame, ServerHello, SessionGrant,
+    ClientHello, FRAME_SIZE_MAX, PREAMBLE, PROTOCOL_VERSION, RequestFrame, ServerHello,
+    SessionGrant, SnapshotNode, Stat,
 };
+use super::super::subscription::{Subscription, SubscriptionEvent};
 use super::*;
 use crate::types::MemberId;
+
+/// Grants a session to the next client, whose requests are of type `T`.
+async fn accept<T>(listener: &TcpListener) -> Framed<TcpStream, MessageCodec<T>> {
+    let (mut stream, _) = listener.accept().await.unwrap();
+    stream.set_nodelay(true).unwrap();
+    stream.read_exact(&mut [0; PREAMBLE.len()]).await.unwrap();
+    let mut frames = Framed::new(stream, MessageCodec::<ClientHello>::new());
+    frames.next().await.unwrap().unwrap();
+    let grant = SessionGrant {
+        session_id: SessionId(1),
+        password: Vec::new(),
+        session_timeout_ms: 60_000,
+        disconnect_grace_ms: 60_000,
+        zxid: Zxid(1),
+    };
+    let (version, member_id) = (PROTOCOL_VERSION, MemberId(1));
+    frames.send(ServerHello::new(version, member_id, Ok(grant))).await.unwrap();
+    frames.map_codec(|_| MessageCodec::<T>::new())
+}
+
+/// Pauses the clock, sends one byte a second, and then stays silent. It never stops ticking, so
+/// that the clock cannot jump to a timeout while a byte is on its way.
+async fn trickle(mut stream: TcpStream, frames: &[impl serde::Serialize]) {
+    let mut bytes = BytesMut::new();
+    for frame in frames {
+        encode_frame(frame, FRAME_SIZE_MAX, &mut bytes).unwrap();
+    }
+    tokio::time::pause();
+    loop {
+        if !bytes.is_empty() {
+            stream.write_all(&bytes.split_to(1)).await.unwrap();
+        }
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+}
+
+/// Answers a subscription with pages of one node. Each takes several minutes.
+async fn serve_slow_snapshot(listener: TcpListener, pages: usize) {
+    let mut frames = accept::<RequestFrame>(&listener).await;
+    let RequestFrame { xid, .. } = frames.next().await.unwrap().unwrap();
+    let zxid = Zxid(1);
+    let result = Ok(Response::Subscribed { resumed: false });
+    frames.send(ServerFrame::Reply { xid, zxid, result }).await.unwrap();
+    let page = |number: usize| {
+        let node =
+            SnapshotNode { path: format!("/{number}"), data: vec![0; 100], stat: Stat::default() };
+        ServerFrame::Snapshot { subscription: xid, zxid, nodes: vec![node], last: number == pages }
+    };
+    let snapshot: Vec<_> = (1..=pages).map(page).collect();
+    trickle(frames.into_inner(), &snapshot).await;
+}
 
 #[tokio::test]
 async fn a_request_fails_if_the_session_has_expired() {
@@ -18,24 +72,24 @@ async fn a_request_fails_if_the_session_has_expired() {
     let address = listener.local_addr().unwrap().to_string();
     let client = Client::start(ClientConfig::new(vec![address], "test"));
     let answering = async {
-        let (mut stream, _) = listener.accept().await.unwrap();
-        stream.read_exact(&mut [0; PREAMBLE.len()]).await.unwrap();
-        let mut frames = Framed::new(stream, MessageCodec::<ClientHello>::new());
-        frames.next().await.unwrap().unwrap();
-        let grant = SessionGrant {
-            session_id: SessionId(1),
-            password: Vec::new(),
-            session_timeout_ms: 60_000,
-            disconnect_grace_ms: 60_000,
-            zxid: Zxid(1),
-        };
-        let (version, member_id) = (PROTOCOL_VERSION, MemberId(1));
-        frames.send(ServerHello::new(version, member_id, Ok(grant))).await.unwrap();
-        let mut frames = frames.map_codec(|_| MessageCodec::<RequestFrame>::new());
+        let mut frames = accept::<RequestFrame>(&listener).await;
         let RequestFrame { xid, .. } = frames.next().await.unwrap().unwrap();
         let result = Err(CoordinationError::SessionExpired);
         frames.send(ServerFrame::Reply { xid, zxid: Zxid(2), result }).await.unwrap();
     };
     let (asked, ()) = tokio::join!(client.get("/a"), answering);
     assert_eq!(asked, Err(CoordinationError::SessionExpired.into()));
+}
+
+#[tokio::test]
+async fn a_client_stays_with_a_member_whose_page_is_still_arriving() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let client = Client::start(ClientConfig::new(vec![address], "test"));
+    let mut subscription = Subscription::open(&client, "/");
+    let event = tokio::select! {
+        event = subscription.next() => event,
+        () = serve_slow_snapshot(listener, 1) => unreachable!(),
+    };
+    assert!(matches!(event, Some(SubscriptionEvent::Snapshot { .. })));
 }
