@@ -74,7 +74,7 @@ impl TreeCopy {
     pub(crate) async fn read(client: &Client) -> anyhow::Result<Self> {
         client.sync().await?;
         let mut subscription = Subscription::open(client, "/");
-        let event = tokio::time::timeout(READ_TIMEOUT, subscription.next()).await;
+        let event = subscription.next_unless_stalled(READ_TIMEOUT).await;
         let Ok(Some(SubscriptionEvent::Snapshot { nodes, .. })) = event else {
             bail!("the coordinators at {} do not send their tree", client.addresses());
         };

@@ -12,6 +12,7 @@
 use std::time::Duration;
 
 use tokio::sync::mpsc;
+use tokio::time::error::Elapsed;
 
 use super::client::Client;
 use super::protocol::{Change, ChangeKind, ServerFrame, SnapshotNode};
@@ -128,6 +129,20 @@ impl Subscription {
             };
             if let Some(event) = self.take(frame) {
                 return Some(event);
+            }
+        }
+    }
+
+    /// Like [`Self::next`], but fails after a `timeout` in which no snapshot has grown.
+    pub async fn next_unless_stalled(
+        &mut self,
+        timeout: Duration,
+    ) -> Result<Option<SubscriptionEvent>, Elapsed> {
+        loop {
+            let received = self.nodes.len();
+            let event = tokio::time::timeout(timeout, self.next()).await;
+            if event.is_ok() || self.nodes.len() <= received {
+                return event;
             }
         }
     }

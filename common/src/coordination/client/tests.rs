@@ -93,3 +93,21 @@ async fn a_client_stays_with_a_member_whose_page_is_still_arriving() {
     };
     assert!(matches!(event, Some(SubscriptionEvent::Snapshot { .. })));
 }
+
+#[tokio::test]
+async fn a_snapshot_may_outlast_its_timeout_while_pages_arrive() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let client = Client::start(ClientConfig::new(vec![address], "test"));
+    let mut subscription = Subscription::open(&client, "/");
+    let reading = async {
+        let timeout = Duration::from_secs(600);
+        let event = subscription.next_unless_stalled(timeout).await.unwrap();
+        assert!(matches!(event, Some(SubscriptionEvent::Snapshot { .. })));
+        assert!(subscription.next_unless_stalled(Duration::from_secs(5)).await.is_err());
+    };
+    tokio::select! {
+        () = reading => {}
+        () = serve_slow_snapshot(listener, 10) => unreachable!(),
+    }
+}

@@ -15,7 +15,7 @@ use crate::output::{Output, misuse};
 pub(crate) async fn run(output: Output, client: &Client, topics: &[String]) -> anyhow::Result<()> {
     // A subscription begins with a snapshot of the whole subtree, at one zxid.
     let mut subscription = Subscription::open(client, TopicAssignment::PARENT);
-    let first = tokio::time::timeout(REQUEST_TIMEOUT, subscription.next()).await;
+    let first = subscription.next_unless_stalled(REQUEST_TIMEOUT).await;
     let Some(SubscriptionEvent::Snapshot { nodes, .. }) = first.context("read the topics")? else {
         bail!("lost the connection to the coordinator");
     };
