@@ -51,7 +51,8 @@ pub struct AdminClient {
 }
 
 impl AdminClient {
-    /// Connects to the member at `address`. `timeout` applies to connecting and to each request.
+    /// Connects to the member at `address`. `timeout` applies to connecting, and to each silence of
+    /// the member during a request: a piece of a backup may take longer on a slow line.
     pub async fn connect(address: &str, timeout: Duration) -> Result<Self, AdminError> {
         Self::connect_as(address, &CoordinatorLogin::default(), timeout).await
     }
@@ -109,7 +110,9 @@ impl AdminClient {
             if let Some(frame) = take_frame(&mut self.read, FRAME_SIZE_MAX)? {
                 return Ok(decode_message(&frame)?);
             }
-            if self.stream.read_buf(&mut self.read).await.map_err(CodecError::from)? == 0 {
+            let read =
+                tokio::time::timeout(self.timeout, self.stream.read_buf(&mut self.read)).await;
+            if read.map_err(|_| AdminError::TimedOut)?.map_err(CodecError::from)? == 0 {
                 return Err(AdminError::HungUp);
             }
         }
@@ -120,15 +123,12 @@ impl AdminClient {
     pub async fn ask(&mut self, request: AdminRequest) -> Result<AdminResponse, AdminError> {
         self.next_xid += 1;
         let xid = self.next_xid;
-        let timeout = self.timeout;
-        let asking = async {
-            let mut bytes = BytesMut::new();
-            encode_frame(&AdminRequestFrame { xid, request }, FRAME_SIZE_MAX, &mut bytes)?;
-            self.send(&bytes).await?;
-            let reply: AdminReply = self.receive().await?;
-            if reply.xid == xid { Ok(reply.result?) } else { Err(AdminError::WrongAnswer) }
-        };
-        tokio::time::timeout(timeout, asking).await.map_err(|_| AdminError::TimedOut)?
+        let mut bytes = BytesMut::new();
+        encode_frame(&AdminRequestFrame { xid, request }, FRAME_SIZE_MAX, &mut bytes)?;
+        let sent = tokio::time::timeout(self.timeout, self.send(&bytes)).await;
+        sent.map_err(|_| AdminError::TimedOut)??;
+        let reply: AdminReply = self.receive().await?;
+        if reply.xid == xid { Ok(reply.result?) } else { Err(AdminError::WrongAnswer) }
     }
 
     pub async fn status(&mut self) -> Result<MemberStatus, AdminError> {

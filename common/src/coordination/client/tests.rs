@@ -6,7 +6,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::codec::Framed;
 
+use super::super::admin_client::{AdminClient, AdminError};
 use super::super::codec::{MessageCodec, encode_frame};
+use super::super::protocol::admin::{AdminReply, AdminRequestFrame, AdminResponse, BackupPiece};
 use super::super::protocol::{
     ClientHello, FRAME_SIZE_MAX, PREAMBLE, PROTOCOL_VERSION, RequestFrame, ServerHello,
     SessionGrant, SnapshotNode, Stat,
@@ -109,5 +111,27 @@ async fn a_snapshot_may_outlast_its_timeout_while_pages_arrive() {
     tokio::select! {
         () = reading => {}
         () = serve_slow_snapshot(listener, 10) => unreachable!(),
+    }
+}
+
+#[tokio::test]
+async fn a_backup_times_out_only_when_the_member_is_silent() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let piece = BackupPiece { records: vec![0; 100], ..BackupPiece::default() };
+    let answering = async {
+        let mut frames = accept::<AdminRequestFrame>(&listener).await;
+        let AdminRequestFrame { xid, .. } = frames.next().await.unwrap().unwrap();
+        let result = Ok(AdminResponse::Backup(piece.clone()));
+        trickle(frames.into_inner(), &[AdminReply { xid, result }]).await;
+    };
+    let asking = async {
+        let mut member = AdminClient::connect(&address, Duration::from_secs(60)).await.unwrap();
+        assert_eq!(member.backup_piece().await.unwrap(), piece);
+        assert!(matches!(member.backup_piece().await, Err(AdminError::TimedOut)));
+    };
+    tokio::select! {
+        () = asking => {}
+        () = answering => unreachable!(),
     }
 }
