@@ -265,7 +265,7 @@ impl RunningBroker {
     }
 
     async fn stop_parts(self) {
-        self.parts.tiering.back_up_now().await;
+        self.parts.tiering.back_up_metadata().await;
         if self.parts.config.replication.controlled_shutdown_enable {
             self.is_leaving.store(true, Ordering::Release);
             self.parts.admin.controlled_shutdown(CONTROLLED_SHUTDOWN_TIMEOUT).await;
@@ -273,6 +273,7 @@ impl RunningBroker {
         if !self.serving.finish(STOP_TIMEOUT).await {
             warn!("connections did not close within {STOP_TIMEOUT:?}");
         }
+        self.parts.tiering.finish_backup().await;
         if !self.background.finish(STOP_TIMEOUT).await {
             warn!("background tasks did not stop within {STOP_TIMEOUT:?}");
         }

@@ -8,6 +8,8 @@
 //! | `eviction` | all replicas | removes from the disks what the bucket has |
 //! | `download` | all replicas | fetches back what a topic that is not tiered has only there |
 //! | `backup` | leaders | the newest records, every few seconds |
+//! | `salvage` | unclean leaders | takes those records back before the leadership begins |
+//! | `settings` | all brokers | after a restore, compares the broker's file with the lost one |
 //! | `metadata` | the controller | the backup of the tree |
 //! | `sweep` | the controller | deletes tails, old backups and purged topics |
 
@@ -19,7 +21,9 @@ mod metadata;
 mod owner;
 mod pointers;
 mod rounds;
+mod salvage;
 mod service;
+mod settings;
 mod sweep;
 
 use std::sync::Arc;
@@ -46,8 +50,10 @@ use self::service::{Service, spawn_until_stopped};
 use crate::replication::partition::Partition;
 use crate::replication::replica_manager::ReplicaManager;
 
-/// How long a stopping broker tries to back up its newest records.
-const LAST_BACKUP_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a stopping broker backs up at most. Its supervisor would kill it, with open logs.
+const LAST_BACKUP_TIMEOUT: Duration = Duration::from_secs(30);
+/// The same if the backup is failing anyway, and before the leaders have moved.
+const BRIEF_BACKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// `None` without `bucket.url`. Sends no request: a bucket that is down must not stop a start.
 pub(crate) fn open_store(config: &BucketConfig) -> Result<Option<Arc<dyn ObjectStore>>, String> {
@@ -97,6 +103,8 @@ impl Tiering {
         spawn_until_stopped(background, owner::watch(service.clone()));
         spawn_until_stopped(background, rounds::run(service.clone(), background.clone()));
         spawn_until_stopped(background, eviction::watch_disks(service.clone()));
+        spawn_until_stopped(background, salvage::run(service.clone()));
+        spawn_until_stopped(background, settings::watch(service.clone()));
         spawn_until_stopped(background, sweep::run(service.clone()));
         if service.config.backs_up {
             spawn_until_stopped(background, backup.clone().run());
@@ -111,12 +119,32 @@ impl Tiering {
         self.running.as_ref().map(|running| &*running.service)
     }
 
-    /// For a broker that stops, which may be the cluster's last.
-    pub(crate) async fn back_up_now(&self) {
-        if let Some(running) = self.running.as_ref().filter(|it| it.service.config.backs_up) {
-            let both = async { tokio::join!(running.backup.round(), running.metadata.round()) };
-            let _ = tokio::time::timeout(LAST_BACKUP_TIMEOUT, both).await;
+    fn backing_up(&self) -> Option<&Running> {
+        self.running.as_ref().filter(|running| running.service.config.backs_up)
+    }
+
+    /// For a broker that is about to stop, and may hand the controller's role to another that does.
+    pub(crate) async fn back_up_metadata(&self) {
+        if let Some(running) = self.backing_up() {
+            let _ = tokio::time::timeout(BRIEF_BACKUP_TIMEOUT, running.metadata.round()).await;
         }
+    }
+
+    /// For a broker that takes no more records. It may be the cluster's last.
+    pub(crate) async fn finish_backup(&self) {
+        let Some(Running { service, backup, metadata }) = self.backing_up() else { return };
+        let is_failing = service.ownership().is_none() || backup.is_failing();
+        let limit = if is_failing { BRIEF_BACKUP_TIMEOUT } else { LAST_BACKUP_TIMEOUT };
+        let both = async {
+            service.until_owned().await;
+            tokio::join!(backup.finish(), metadata.round()).0
+        };
+        let cause = match tokio::time::timeout(limit, both).await {
+            Ok(Ok(())) => return,
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => format!("the bucket has not taken them in {} s", limit.as_secs()),
+        };
+        tracing::warn!("the backup may lack this broker's newest records: {cause}");
     }
 
     /// The first step of DeleteRecords. Does nothing for a partition that starts in its log, and

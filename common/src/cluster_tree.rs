@@ -14,6 +14,7 @@
 //! | `/cluster/producer_id_range` | [`ProducerIdRange`] |
 //! | `/cluster/adoption` | [`AdoptionPhase`] |
 //! | `/cluster/bucket` | [`BucketOwner`] |
+//! | `/cluster/restored_settings` | [`RestoredSettings`] |
 //! | `/remote_logs/<topic id>.<n>` | [`RemoteLog`] |
 //! | `/remote_logs/<topic id>.purged` | none; see [`RemoteLog::purge_path`] |
 //! | `/cluster/roles/<role>` | [`StoredRole`] |
@@ -79,7 +80,7 @@ pub use disks::{DiskCondition, DiskReport, TroubledDisk};
 pub use logs::{AwaitedLog, LogHistory, LogPosition, LogReport, ReportedLog};
 pub use mirrors::{CopiedAccess, MirrorLink, MirroredTopic, OwnedTopics, ProducerIdRange};
 pub use quotas::QuotaEntity;
-pub use remote::{BucketOwner, RemoteLog, UnendedTransaction};
+pub use remote::{BucketOwner, LostFile, RemoteLog, RestoredSettings, UnendedTransaction};
 pub use roles::StoredRole;
 pub use secret::InterBrokerSecret;
 pub use tokens::DelegationToken;
@@ -553,6 +554,7 @@ pub enum TreePath {
     MirrorLink(String),
     MirroredTopic(String),
     BucketOwner,
+    RestoredSettings,
     RemoteLog(TopicId, i32),
     /// See [`RemoteLog::purge_path`].
     PurgedRemoteLogs(TopicId),
@@ -633,6 +635,7 @@ impl TreePath {
                 Some(Self::RestoredTopic(topic.to_owned()))
             }
             ["cluster", "bucket", "", ..] => Some(Self::BucketOwner),
+            ["cluster", "restored_settings", "", ..] => Some(Self::RestoredSettings),
             ["remote_logs", name, "", ..] => match name.split_once('.')? {
                 (id, "purged") => id.parse().ok().map(Self::PurgedRemoteLogs),
                 (id, number) => Some(Self::RemoteLog(id.parse().ok()?, number.parse().ok()?)),

@@ -1,7 +1,10 @@
-//! HTTP requests to OAuth providers, for keys and tokens, and to schema registries. The caller
-//! limits the duration.
+//! HTTP requests to OAuth providers, to schema registries and to object stores. The caller limits
+//! the duration, or the time without [`Activity`].
+
+mod activity;
 
 use std::error::Error;
+use std::os::fd::AsFd as _;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -15,6 +18,9 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use tokio::net::TcpStream;
 use tokio_util::task::AbortOnDropHandle;
 
+pub use self::activity::Activity;
+use self::activity::WatchedStream;
+use crate::platform::platform;
 use crate::tls::{Connector, ConnectorOptions, HandshakeError, Stream};
 
 /// The limit on the responses of OAuth providers.
@@ -26,6 +32,9 @@ const USER_AGENT: &str = concat!("ottla/", env!("CARGO_PKG_VERSION"));
 /// As many as Java follows.
 const REDIRECTS_MAX: usize = 20;
 
+/// With megabytes in the kernel's queue, a slow upload would seem to stand still.
+const UNSENT_BYTES_MAX: u32 = 256 << 10;
+
 pub type FetchError = Box<dyn Error + Send + Sync>;
 
 /// Keeps its last connection for the next request. Follows no redirects.
@@ -34,6 +43,7 @@ pub struct HttpClient {
     tls: ConnectorOptions,
     body_size_max: usize,
     idle: Mutex<Option<Link>>,
+    activity: Activity,
 }
 
 #[derive(Clone, Debug)]
@@ -61,7 +71,11 @@ struct Link {
 
 impl HttpClient {
     pub fn new(tls: ConnectorOptions, body_size_max: usize) -> Self {
-        Self { tls, body_size_max, idle: Mutex::default() }
+        Self { tls, body_size_max, idle: Mutex::default(), activity: Activity::default() }
+    }
+
+    pub fn activity(&self) -> &Activity {
+        &self.activity
     }
 
     /// Returns the response whatever its status. Accepts JSON unless `headers` say otherwise.
@@ -113,10 +127,12 @@ impl HttpClient {
         let connector = to.has_tls.then(|| Connector::new(&self.tls)).transpose()?;
         let socket = TcpStream::connect((to.host.as_str(), to.port)).await?;
         socket.set_nodelay(true)?;
+        platform().limit_unsent(socket.as_fd(), UNSENT_BYTES_MAX);
         let stream = match connector {
             Some(connector) => connector.connect(&to.host, socket).await?,
             None => Stream::Plain(socket),
         };
+        let stream = WatchedStream { stream, activity: self.activity.clone() };
         let (sender, connection) = handshake(TokioIo::new(stream)).await?;
         let driver = tokio::spawn(async move { drop(connection.await) });
         Ok(Link { to, sender, _driver: AbortOnDropHandle::new(driver) })

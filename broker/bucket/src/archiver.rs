@@ -2,7 +2,7 @@
 //! objects. An [`Archiver`] lives for one leader epoch, and its rounds follow one another.
 
 mod garbage;
-mod repair;
+pub(crate) mod repair;
 pub mod writer;
 
 use std::collections::BTreeSet;
@@ -17,7 +17,7 @@ use self::garbage::Garbage;
 use self::writer::{ManifestWriter, manifest_names};
 use crate::bucket::Bucket;
 use crate::error::BucketError;
-use crate::format::manifest::Manifest;
+use crate::format::manifest::{Extent, Manifest};
 use crate::format::piece::{Chunk, EpochStart, PieceBuilder};
 use crate::limits::{BLOCK_BYTES, OBJECTS_PER_COMMIT_MAX};
 use crate::names::{PartitionKey, Rank, TAILS};
@@ -105,6 +105,8 @@ pub struct Archiver {
     pending_since_ms: Option<u64>,
     /// The time of the first round.
     began_ms: Option<u64>,
+    /// When a manifest was last written for nothing but a trim.
+    trimmed_at_ms: Option<u64>,
     garbage: Garbage,
     /// The objects that the committed manifest needs, and that are missing or damaged.
     lost: BTreeSet<String>,
@@ -125,8 +127,18 @@ struct Opened {
 impl Archiver {
     pub fn new(bucket: Arc<Bucket>, uploads: Arc<Semaphore>, key: PartitionKey, seed: u64) -> Self {
         let writer = ManifestWriter::new(bucket.clone(), key, seed);
-        let (opened, pending_since_ms, began_ms, garbage, lost) = Default::default();
-        Self { bucket, uploads, writer, opened, pending_since_ms, began_ms, garbage, lost }
+        let (opened, pending_since_ms, began_ms, trimmed_at_ms, garbage, lost) = Default::default();
+        Self {
+            bucket,
+            uploads,
+            writer,
+            opened,
+            pending_since_ms,
+            began_ms,
+            trimmed_at_ms,
+            garbage,
+            lost,
+        }
     }
 
     /// The last manifest that was committed or found.
@@ -143,15 +155,27 @@ impl Archiver {
     pub fn loss(&self, log: &dyn LedLog) -> Option<BucketError> {
         let manifest = &self.committed().filter(|_| !self.lost.is_empty())?.manifest;
         let state = log.state()?;
-        let extent = manifest.extents.iter().find(|extent| self.lost.contains(&extent.object))?;
-        let (first, end) = (extent.base_offset.max(manifest.start_offset), extent.end_offset);
+        let is_lost = |extent: &&Extent| self.lost.contains(&extent.object);
+        let extent = manifest.extents.iter().find(is_lost)?;
+        let first = extent.base_offset.max(manifest.start_offset);
+        let run = manifest.extents_from(first).iter().take_while(is_lost);
+        let end = run.last().unwrap_or(extent).end_offset;
+        // The log still serves the rest.
+        let end = if first < state.whole_from { end.min(state.whole_from) } else { end };
         let lacks_rewrite =
             rules::is_less_compacted(manifest, &state) && rules::has_hole(manifest, &state);
         (first < state.whole_from || lacks_rewrite).then(|| {
+            let otherwise = if first == manifest.start_offset && first < state.whole_from {
+                format!("\"ottla topics trim\" to offset {end} gives up only these")
+            } else {
+                format!(
+                    "move consumers that wait there to offset {end}; \"ottla bucket restore-topic \
+                     --allow-loss\" copies the records on both sides"
+                )
+            };
             BucketError::Refused(format!(
-                "the object {} with offsets {first} to {} is missing or damaged. Put it back, or \
-                 let a replica lead that still has them. Otherwise \"ottla topics trim\" gives up \
-                 all records before offset {end}",
+                "objects with offsets {first} to {1} are missing or damaged, first {0}. Put them \
+                 back, or let a replica lead that still has the records. Otherwise {otherwise}",
                 extent.object,
                 end - 1
             ))
@@ -252,12 +276,29 @@ impl Archiver {
                 || base.manifest.leader_epoch < state.unclean_epoch
                 || (!opened.is_own && !self.garbage.is_empty())
         });
-        // Tails may have records that were deleted before the first upload.
-        let is_first = opened.base.is_none() && policy.uploads && next.start_offset > 0;
-        if next != *base || is_stale || is_first || opened.is_lost {
+        // Tails may have records that were deleted, or given up, before the first upload.
+        let has_past = next.start_offset > 0 || state.unclean_epoch >= 0;
+        let is_first = opened.base.is_none() && policy.uploads && has_past;
+        let mut has_changed = next != *base;
+        if has_changed && rules::is_only_trimmed(&base, &next, &state, pointer.as_deref()) {
+            has_changed = self.is_trim_due(&round);
+        }
+        if has_changed || is_stale || is_first || opened.is_lost {
             self.commit(log, &state, pointer, next, round).await?;
         }
         Ok(has_more)
+    }
+
+    /// Kafka Streams trims twice a minute, and each manifest is a paid request. The pointer or the
+    /// log has the start meanwhile, and the tails tell it to a restore.
+    fn is_trim_due(&mut self, round: &Round) -> bool {
+        let interval_ms = round.policy.object_ms.min(round.policy.delete_delay_ms);
+        let is_due =
+            self.trimmed_at_ms.is_none_or(|at_ms| round.monotonic_ms >= at_ms + interval_ms);
+        if is_due {
+            self.trimmed_at_ms = Some(round.monotonic_ms);
+        }
+        is_due
     }
 
     /// Whether the whole log needs a new upload, which replaces the bucket's copy.
@@ -336,13 +377,7 @@ impl Archiver {
         let newest = names.last().cloned();
         let rank_of = |name: &Option<String>| name.as_deref().and_then(Rank::of);
         let highest = rank_of(&newest).max(rank_of(&pointed)).unwrap_or_default();
-        let mut generation = state.leader_epoch.max(self.writer.rank().generation);
-        if highest.generation > generation {
-            // A successor's manifests must stay the newest. Without one, epochs have gone back.
-            log.confirm().await?;
-            generation = highest.generation.saturating_add(1);
-        }
-        self.writer.stay_above(generation, Some(highest));
+        self.writer.succeed(highest, state.leader_epoch, || log.confirm()).await?;
         let mut opened = Opened { pointed, base: None, is_own: false, is_lost: false };
         let newer = newest.filter(|name| Rank::of(name) > rank_of(&opened.pointed));
         let mut loss = None;
@@ -448,9 +483,16 @@ impl Archiver {
             }));
         }
         let has_more = from < until && sent.len() == OBJECTS_PER_COMMIT_MAX;
-        for upload in sent {
-            let (object, summary) = upload.await.map_err(|_| BucketError::Outdated)??;
-            next.push(&object, 0, &summary, round.wall_ms);
+        for (arrived, upload) in sent.into_iter().enumerate() {
+            match upload.await.map_err(|_| BucketError::Outdated)? {
+                Ok((object, summary)) => next.push(&object, 0, &summary, round.wall_ms),
+                // The next step continues behind those that have arrived.
+                Err(_) if arrived > 0 => {
+                    self.garbage.list_again();
+                    return Ok(true);
+                }
+                Err(error) => return Err(error),
+            }
         }
         if !has_more {
             self.pending_since_ms = None;
@@ -563,6 +605,7 @@ fn follow_log(
 fn lacks_records(cause: &str, local_start: i64) -> BucketError {
     BucketError::Refused(format!(
         "records before offset {local_start} were left to the bucket, but {cause}. Put the objects \
-         back. As a last resort, \"ottla topics trim\" gives up all records before that offset"
+         back. Otherwise save the records that the bucket still has with \"ottla bucket \
+         restore-topic --allow-loss\": uploads continue only when the partition starts there"
     ))
 }

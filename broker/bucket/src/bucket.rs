@@ -1,4 +1,7 @@
-//! One cluster's part of a store, with timeouts, rate limits and counters.
+//! One cluster's part of a store, with retries, rate limits and counters.
+
+mod flow;
+mod pace;
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -7,14 +10,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
 use futures_util::{StreamExt as _, stream};
-use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
-use tokio::time::Instant;
 
+use self::flow::Flow;
+use self::pace::Pace;
 use crate::error::BucketError;
 use crate::format;
-use crate::limits::{REQUEST_TIMEOUT, REQUESTS_AT_ONCE};
+use crate::limits::{
+    BROKER_PATIENCE, COMMAND_PATIENCE, DOWNLOAD_DURATION_MAX, DOWNLOADS_MAX, LARGE_BYTES_MIN,
+    REQUESTS_AT_ONCE, REQUESTS_IN_FLIGHT_MAX, UPLOADS_MAX,
+};
 use crate::store::{Call, Listed, ObjectStore};
 
 /// Runs some jobs at a time. The results are in their order.
@@ -22,7 +29,24 @@ pub async fn each<T>(jobs: Vec<BoxFuture<'_, T>>) -> Vec<T> {
     stream::iter(jobs).buffered(REQUESTS_AT_ONCE).collect().await
 }
 
-/// Without the store's own retries. A listing counts once, however many pages it has.
+/// Like [`each`], but ends at the first failure, and a slow job holds up no other.
+pub async fn try_each<T>(jobs: Vec<Call<'_, T>>) -> Result<Vec<T>, BucketError> {
+    let mut done = Vec::with_capacity(jobs.len());
+    let mut running = FuturesUnordered::new();
+    for (place, job) in jobs.into_iter().enumerate() {
+        if running.len() == REQUESTS_AT_ONCE {
+            done.extend(running.next().await.transpose()?);
+        }
+        running.push(async move { Ok::<_, BucketError>((place, job.await?)) });
+    }
+    while let Some(result) = running.next().await {
+        done.push(result?);
+    }
+    done.sort_unstable_by_key(|(place, _)| *place);
+    Ok(done.into_iter().map(|(_, value)| value).collect())
+}
+
+/// Each attempt counts as a request, and so does each page of a listing. A failure is the last.
 #[derive(Debug, Default)]
 pub struct Usage {
     pub puts: AtomicU64,
@@ -34,58 +58,76 @@ pub struct Usage {
     pub downloaded_bytes: AtomicU64,
 }
 
-/// Spaces transfers so that they keep a rate.
-#[derive(Debug, Default)]
-struct Pace {
-    /// 0 for no limit.
-    bytes_per_second: AtomicU64,
-    free_at: Mutex<Option<Instant>>,
-}
-
-impl Pace {
-    /// The turns at the old rate lapse: one that was far too low would hold up transfers for days.
-    fn set(&self, bytes_per_second: u64) {
-        let mut free_at = self.free_at.lock();
-        if self.bytes_per_second.swap(bytes_per_second, Ordering::Relaxed) != bytes_per_second {
-            *free_at = None;
-        }
-    }
-
-    /// The rate, and when a transfer may begin; `None` if it may at once.
-    fn take_turn(&self, bytes: u64) -> Option<(u64, Instant)> {
-        let (mut free_at, now) = (self.free_at.lock(), Instant::now());
-        let rate = self.bytes_per_second.load(Ordering::Relaxed);
-        let micros = bytes.saturating_mul(1_000_000).checked_div(rate)?;
-        let turn = free_at.filter(|at| *at > now);
-        *free_at = Some(turn.unwrap_or(now) + Duration::from_micros(micros));
-        Some((rate, turn?))
-    }
-
-    async fn wait(&self, bytes: u64) {
-        while let Some((rate, turn)) = self.take_turn(bytes) {
-            while self.bytes_per_second.load(Ordering::Relaxed) == rate {
-                if Instant::now() >= turn {
-                    return;
-                }
-                tokio::time::sleep_until(turn.min(Instant::now() + Duration::from_secs(1))).await;
-            }
-        }
-    }
-}
-
+/// Keys are relative to the cluster's prefix. One that begins with a slash is outside of it.
 pub struct Bucket {
     store: Arc<dyn ObjectStore>,
     cluster_id: String,
+    patience: Duration,
     pub usage: Usage,
     uploads: Pace,
     downloads: Pace,
+    small_requests: Flow,
+    large_uploads: Flow,
+    large_downloads: Flow,
+    deletions: Flow,
+}
+
+/// A listing that is read page by page. A page that fails is asked for again, not the listing.
+pub struct Listing<'a> {
+    bucket: &'a Bucket,
+    prefix: String,
+    token: Option<String>,
+    has_ended: bool,
+}
+
+impl Listing<'_> {
+    /// A page may be empty, and not the last.
+    pub async fn next_page(&mut self) -> Result<Option<Vec<Listed>>, BucketError> {
+        if self.has_ended {
+            return Ok(None);
+        }
+        let bucket = self.bucket;
+        let full = bucket.full_key(&self.prefix);
+        let list = || bucket.store.list(&full, self.token.as_deref());
+        let mut page = bucket.call(&bucket.small_requests, &bucket.usage.lists, list).await?;
+        if page.next.is_some() && page.next == self.token {
+            let reason = "the server repeats a page of a listing instead of continuing it";
+            return Err(BucketError::Unavailable(reason.to_owned()));
+        }
+        page.objects.retain(|object| object.key.starts_with(&full));
+        for object in &mut page.objects {
+            object.key = [&self.prefix, &object.key[full.len()..]].concat();
+        }
+        self.has_ended = page.next.is_none();
+        self.token = page.next;
+        Ok(Some(page.objects))
+    }
 }
 
 impl Bucket {
     pub fn new(store: Arc<dyn ObjectStore>, cluster_id: &str) -> Arc<Self> {
-        let (cluster_id, usage) = (cluster_id.to_owned(), Usage::default());
-        let (uploads, downloads) = Default::default();
-        Arc::new(Self { store, cluster_id, usage, uploads, downloads })
+        Self::with_patience(store, cluster_id, BROKER_PATIENCE)
+    }
+
+    /// For work that no later round continues.
+    pub fn for_command(store: Arc<dyn ObjectStore>, cluster_id: &str) -> Arc<Self> {
+        Self::with_patience(store, cluster_id, COMMAND_PATIENCE)
+    }
+
+    fn with_patience(store: Arc<dyn ObjectStore>, id: &str, patience: Duration) -> Arc<Self> {
+        Arc::new(Self {
+            store,
+            cluster_id: id.to_owned(),
+            patience,
+            usage: Usage::default(),
+            uploads: Pace::default(),
+            downloads: Pace::default(),
+            small_requests: Flow::new(REQUESTS_IN_FLIGHT_MAX, Duration::MAX),
+            // With room for the tails.
+            large_uploads: Flow::new(2 * UPLOADS_MAX, Duration::MAX),
+            large_downloads: Flow::new(DOWNLOADS_MAX, DOWNLOAD_DURATION_MAX),
+            deletions: Flow::new(REQUESTS_AT_ONCE, Duration::MAX),
+        })
     }
 
     pub fn cluster_id(&self) -> &str {
@@ -99,27 +141,25 @@ impl Bucket {
 
     /// Bytes a second; `None` without a limit.
     pub(crate) fn download_rate(&self) -> Option<u64> {
-        Some(self.downloads.bytes_per_second.load(Ordering::Relaxed)).filter(|rate| *rate > 0)
-    }
-
-    pub(crate) fn store(&self) -> &dyn ObjectStore {
-        &*self.store
+        self.downloads.rate()
     }
 
     fn full_key(&self, key: &str) -> String {
-        format!("clusters/{}/{key}", self.cluster_id)
+        let own = || format!("clusters/{}/{key}", self.cluster_id);
+        key.strip_prefix('/').map_or_else(own, str::to_owned)
     }
 
-    pub(crate) async fn call<T>(
+    async fn call<'a, T>(
         &self,
+        flow: &Flow,
         counter: &AtomicU64,
-        call: Call<'_, T>,
+        attempt: impl Fn() -> Call<'a, T>,
     ) -> Result<T, BucketError> {
-        counter.fetch_add(1, Ordering::Relaxed);
-        let result = tokio::time::timeout(REQUEST_TIMEOUT, call).await.unwrap_or_else(|_| {
-            let seconds = REQUEST_TIMEOUT.as_secs();
-            Err(BucketError::Unavailable(format!("the bucket did not answer in {seconds} s")))
-        });
+        let counted = || {
+            counter.fetch_add(1, Ordering::Relaxed);
+            attempt()
+        };
+        let result = flow.run(self.patience, counted).await;
         self.usage.failures.fetch_add(result.is_err().into(), Ordering::Relaxed);
         result
     }
@@ -127,7 +167,9 @@ impl Bucket {
     pub async fn put(&self, key: &str, content: Bytes) -> Result<(), BucketError> {
         let bytes = content.len() as u64;
         self.uploads.wait(bytes).await;
-        self.call(&self.usage.puts, self.store.put(&self.full_key(key), content)).await?;
+        let flow = if bytes < LARGE_BYTES_MIN { &self.small_requests } else { &self.large_uploads };
+        let full = self.full_key(key);
+        self.call(flow, &self.usage.puts, || self.store.put(&full, content.clone())).await?;
         self.usage.uploaded_bytes.fetch_add(bytes, Ordering::Relaxed);
         Ok(())
     }
@@ -136,7 +178,11 @@ impl Bucket {
     pub async fn get(&self, key: &str, range: Option<Range<u64>>) -> Result<Bytes, BucketError> {
         let wanted = range.as_ref().map(|range| range.end.saturating_sub(range.start));
         self.downloads.wait(wanted.unwrap_or(0)).await;
-        let found = self.call(&self.usage.gets, self.store.get(&self.full_key(key), range)).await?;
+        let is_large = wanted >= Some(LARGE_BYTES_MIN);
+        let flow = if is_large { &self.large_downloads } else { &self.small_requests };
+        let full = self.full_key(key);
+        let found =
+            self.call(flow, &self.usage.gets, || self.store.get(&full, range.clone())).await?;
         self.usage.downloaded_bytes.fetch_add(found.len() as u64, Ordering::Relaxed);
         match wanted {
             Some(wanted) if wanted != found.len() as u64 => {
@@ -156,43 +202,45 @@ impl Bucket {
         format::unwrap(key, &self.get(key, range).await?)
     }
 
-    /// Sorted by key.
+    pub fn listing(&self, prefix: &str) -> Listing<'_> {
+        Listing { bucket: self, prefix: prefix.to_owned(), token: None, has_ended: false }
+    }
+
+    /// A whole listing, sorted by key. For a partition at most: a topic may have millions.
     pub async fn list(&self, prefix: &str) -> Result<Vec<Listed>, BucketError> {
-        let (full, own) = (self.full_key(prefix), self.full_key(""));
-        let mut found = self.call(&self.usage.lists, self.store.list(&full)).await?;
-        for object in &mut found {
-            object.key = object.key.strip_prefix(&own).unwrap_or(&object.key).to_owned();
+        let mut listing = self.listing(prefix);
+        let mut found = Vec::new();
+        while let Some(page) = listing.next_page().await? {
+            found.extend(page);
         }
         found.sort_unstable();
         Ok(found)
     }
 
     pub async fn delete(&self, key: &str) -> Result<(), BucketError> {
-        self.call(&self.usage.deletes, self.store.delete(&self.full_key(key))).await
+        let full = self.full_key(key);
+        self.call(&self.deletions, &self.usage.deletes, || self.store.delete(&full)).await
     }
 
     pub async fn delete_all(&self, keys: &[String]) -> Result<(), BucketError> {
-        // In steps, so that a bucket that is down is not asked for each.
-        for keys in keys.chunks(REQUESTS_AT_ONCE) {
-            let jobs = keys.iter().map(|key| Box::pin(self.delete(key)) as _).collect();
-            each::<Result<(), _>>(jobs).await.into_iter().collect::<Result<(), _>>()?;
+        for keys in keys.chunks(16 * REQUESTS_AT_ONCE) {
+            try_each(keys.iter().map(|key| Box::pin(self.delete(key)) as _).collect()).await?;
         }
         Ok(())
     }
-}
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn a_transfer_waits_for_its_turn_until_the_rate_is_corrected() {
-        let (pace, minute) = (Pace::default(), Duration::from_secs(60));
-        pace.set(1);
-        pace.wait(1 << 20).await;
-        let mut waiting = std::pin::pin!(pace.wait(1 << 20));
-        assert!(tokio::time::timeout(minute, waiting.as_mut()).await.is_err());
-        pace.set(1 << 20);
-        assert!(tokio::time::timeout(minute, waiting).await.is_ok());
+    /// Deletes each page of a listing while the next arrives, so a repetition continues where this
+    /// call has ended. Returns the number of objects.
+    pub async fn delete_below(&self, prefix: &str) -> Result<usize, BucketError> {
+        let mut listing = self.listing(prefix);
+        let mut next = listing.next_page().await?;
+        let mut count = 0;
+        while let Some(page) = next {
+            let keys: Vec<String> = page.into_iter().map(|object| object.key).collect();
+            let (listed, deleted) = tokio::join!(listing.next_page(), self.delete_all(&keys));
+            next = deleted.and(listed)?;
+            count += keys.len();
+        }
+        Ok(count)
     }
 }

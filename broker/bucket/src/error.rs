@@ -9,6 +9,10 @@ pub enum BucketError {
     /// The store or the coordinators do not answer, or refuse. A write may have happened.
     #[error("{0}")]
     Unavailable(String),
+    /// The store or the line pushes back. [`crate::bucket::Bucket`] repeats such a request, and
+    /// never returns this.
+    #[error("{0}")]
+    Transient(String),
     /// A leader or a pointer has changed meanwhile. The next attempt sees that.
     #[error("the partition has changed meanwhile")]
     Outdated,

@@ -47,6 +47,18 @@ pub fn unwrap<T: DeserializeOwned>(key: &str, bytes: &[u8]) -> Result<T, BucketE
     serde_json::from_slice(checked(key, bytes)?).map_err(|error| BucketError::damaged(key, error))
 }
 
+/// The value that `bytes` begin with, and its size.
+pub(crate) fn unwrap_first<T: DeserializeOwned>(
+    key: &str,
+    bytes: &[u8],
+) -> Result<(T, usize), BucketError> {
+    let digits = bytes.get(BEGINNING.len()..BEGINNING.len() + 8);
+    let length =
+        digits.and_then(|digits| usize::from_str_radix(str::from_utf8(digits).ok()?, 16).ok());
+    let size = bytes.len().min(HEAD_BYTES + length.unwrap_or(0));
+    Ok((unwrap(key, &bytes[..size])?, size))
+}
+
 fn checked<'a>(key: &str, bytes: &'a [u8]) -> Result<&'a [u8], BucketError> {
     match (bytes.split_at_checked(HEAD_BYTES), bytes.strip_prefix(b"ottla ")) {
         (Some((found, json)), _) if found == head(json).as_bytes() => Ok(json),

@@ -30,6 +30,8 @@ pub mod limits;
 pub mod names;
 pub mod owners;
 pub mod reader;
+pub mod recovery;
+pub mod replace;
 pub mod restore;
 pub mod rules;
 pub mod store;

@@ -18,8 +18,16 @@ pub const OBJECTS_PER_COMMIT_MAX: usize = 16;
 pub const PAGE_EXTENTS: usize = 256;
 /// Small requests that a command or a background task has in flight.
 pub const REQUESTS_AT_ONCE: usize = 64;
-/// With the store's retries. An object of the default size needs 0.3 MB/s to make it.
-pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+/// Small requests that a whole process has in flight, while the store does not push back.
+pub const REQUESTS_IN_FLIGHT_MAX: usize = 2 * REQUESTS_AT_ONCE;
+/// A transfer of this size queues apart from the small requests, which it would hold up.
+pub const LARGE_BYTES_MIN: u64 = 256 << 10;
+/// A download that takes longer makes readers wait for their own read-ahead.
+pub const DOWNLOAD_DURATION_MAX: Duration = Duration::from_secs(5);
+/// After an outage of this length, a broker reports the failure and leaves it to its next round.
+pub const BROKER_PATIENCE: Duration = Duration::from_secs(3);
+/// A command that has found its bucket waits out an outage of this length.
+pub const COMMAND_PATIENCE: Duration = Duration::from_secs(300);
 /// A restore raises epochs by this much, since the backup may lack the last elections.
 pub const EPOCH_STEP: i32 = 1000;
 pub const DAY_MS: u64 = 24 * 60 * 60 * 1000;

@@ -3,6 +3,7 @@
 //! tells brokers of the lost cluster, should any be alive, to delete nothing.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_common::cluster_tree::BucketOwner;
@@ -12,7 +13,7 @@ use crate::bucket::Bucket;
 use crate::error::BucketError;
 use crate::store::ObjectStore;
 
-const OWNERS: &str = "owners/";
+const OWNERS: &str = "/owners/";
 
 fn key(cluster_id: &str, owner: BucketOwner) -> String {
     format!("{OWNERS}{cluster_id}/{:06}-{}", owner.incarnation, owner.id)
@@ -26,16 +27,14 @@ fn parse(key: &str) -> Option<(&str, BucketOwner)> {
 }
 
 /// The IDs of the clusters that have used a store.
-pub async fn clusters(store: &dyn ObjectStore) -> Result<BTreeSet<String>, BucketError> {
-    let listed = store.list(OWNERS).await?;
+pub async fn clusters(store: &Arc<dyn ObjectStore>) -> Result<BTreeSet<String>, BucketError> {
+    let listed = Bucket::new(store.clone(), "").list(OWNERS).await?;
     Ok(listed.iter().filter_map(|it| Some(parse(&it.key)?.0.to_owned())).collect())
 }
 
 /// The latest incarnation last.
 pub async fn list(bucket: &Bucket) -> Result<Vec<BucketOwner>, BucketError> {
-    let prefix = format!("{OWNERS}{}/", bucket.cluster_id());
-    let mut listed = bucket.call(&bucket.usage.lists, bucket.store().list(&prefix)).await?;
-    listed.sort_unstable();
+    let listed = bucket.list(&format!("{OWNERS}{}/", bucket.cluster_id())).await?;
     Ok(listed.iter().filter_map(|it| Some(parse(&it.key)?.1)).collect())
 }
 
@@ -44,7 +43,7 @@ pub async fn add(bucket: &Bucket, incarnation: u32) -> Result<BucketOwner, Bucke
     let owner = BucketOwner { incarnation, id, is_restoring: false };
     let key = key(bucket.cluster_id(), owner);
     let content = Bytes::from_static(b"An Ottla cluster uses this bucket. Keep this object.\n");
-    bucket.call(&bucket.usage.puts, bucket.store().put(&key, content)).await?;
+    bucket.put(&key, content).await?;
     Ok(owner)
 }
 
@@ -61,7 +60,8 @@ pub async fn check(bucket: &Bucket, own: BucketOwner) -> Result<(), BucketError>
     if !all.iter().any(|owner| owner.id == own.id) {
         return Err(BucketError::Refused(format!(
             "this is not the bucket that the cluster uses: it lacks {}. All brokers need the same \
-             bucket.url, and a folder must be mounted and shared by them",
+             bucket.url, and a folder must be mounted and shared by them. If the cluster's \
+             bucket is lost for good, \"ottla bucket replace\" puts this one in its place",
             key(cluster_id, own)
         )));
     }
@@ -70,12 +70,12 @@ pub async fn check(bucket: &Bucket, own: BucketOwner) -> Result<(), BucketError>
 
 /// Tries each kind of request that brokers send.
 pub async fn probe(bucket: &Bucket) -> Result<(), BucketError> {
-    let (prefix, store) = (format!("{OWNERS}probes/"), bucket.store());
+    let prefix = format!("{OWNERS}probes/");
     let key = format!("{prefix}{:016x}", fastrand::u64(..));
-    bucket.call(&bucket.usage.puts, store.put(&key, Bytes::from_static(b"0123456789"))).await?;
-    let part = bucket.call(&bucket.usage.gets, store.get(&key, Some(2..5))).await;
-    let listed = bucket.call(&bucket.usage.lists, store.list(&prefix)).await;
-    bucket.call(&bucket.usage.deletes, store.delete(&key)).await?;
+    bucket.put(&key, Bytes::from_static(b"0123456789")).await?;
+    let part = bucket.get(&key, Some(2..5)).await;
+    let listed = bucket.list(&prefix).await;
+    bucket.delete(&key).await?;
     if part? != "234" || !listed?.iter().any(|object| object.key == key) {
         let reason = "the server does not return ranges, or does not list new objects at once";
         return Err(BucketError::Refused(reason.to_owned()));

@@ -62,6 +62,16 @@ pub async fn load_manifest(
     key: PartitionKey,
     name: &str,
 ) -> Result<Manifest, BucketError> {
+    let (manifest, loss) = load_manifest_with_holes(bucket, key, name).await?;
+    loss.map_or(Ok(manifest), Err)
+}
+
+/// Has a gap for each page that is lost, and returns what is wrong with the first.
+pub(crate) async fn load_manifest_with_holes(
+    bucket: &Bucket,
+    key: PartitionKey,
+    name: &str,
+) -> Result<(Manifest, Option<BucketError>), BucketError> {
     let object = key.manifest(name);
     let mut manifest: Manifest = bucket.load(&object, None).await?;
     if manifest.key() != key {
@@ -71,14 +81,28 @@ pub async fn load_manifest(
     for page in &manifest.pages {
         jobs.push(Box::pin(bucket.load(&page.object, None)));
     }
-    let mut extents = each(jobs).await.into_iter().collect::<Result<Vec<_>, _>>()?.concat();
+    let mut extents: Vec<Extent> = Vec::new();
+    let mut loss = None;
+    for (loaded, page) in each(jobs).await.into_iter().zip(&manifest.pages) {
+        match loaded {
+            Err(error) if error.is_loss() => {
+                let from = extents.last().map_or(manifest.start_offset, |last| last.end_offset);
+                extents.push(Extent::gap(from..page.end_offset));
+                loss.get_or_insert(error);
+            }
+            loaded => extents.extend(loaded?),
+        }
+    }
     extents.retain(|extent| extent.end_offset > manifest.start_offset);
     extents.append(&mut manifest.extents);
     manifest.extents = extents;
-    manifest.flaw().map_or(Ok(manifest), |flaw| Err(BucketError::damaged(&object, flaw)))
+    manifest.flaw().map_or(Ok((manifest, loss)), |flaw| Err(BucketError::damaged(&object, flaw)))
 }
 
 pub(crate) async fn load_index(bucket: &Bucket, of: &Extent) -> Result<PieceIndex, BucketError> {
+    if of.is_gap() {
+        return Ok(PieceIndex::default());
+    }
     bucket.load(&of.object, Some(of.position..of.position + of.index_bytes)).await
 }
 

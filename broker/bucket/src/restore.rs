@@ -2,10 +2,13 @@
 //! manifest and a pointer for each partition. No broker takes part: an empty log is shorter than
 //! the bucket, so whichever replica leads first continues at the bucket's end.
 
+mod additions;
 pub mod cluster;
+mod copy;
 mod groups;
 pub mod topic;
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use ottla_common::coordination::protocol::{Acl, CreateMode, Op, SnapshotNode, Stat};
@@ -17,13 +20,12 @@ use serde::Serialize;
 use crate::bucket::Bucket;
 use crate::error::BucketError;
 use crate::format::manifest::Manifest;
-use crate::format::tail::TailEntry;
 use crate::format::tree::{Nodes, TreeBackup};
-use crate::names::{PartitionKey, Rank, TREE, last_part};
+use crate::names::{Rank, TREE};
 use crate::owners;
-use crate::reader::load_manifest;
+use crate::recovery::Assembled;
 use crate::store::ObjectStore;
-use crate::tails::{self, Promise, Tail};
+use crate::tails::Promise;
 
 /// What a partition has after a restore.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -36,6 +38,9 @@ pub struct RestoredPartition {
     pub complete_at_ms: Option<i64>,
     /// The lost cluster is known to have had records up to here.
     pub known_end_offset: i64,
+    /// The offsets before the end whose records the bucket lacks. Consumers skip them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub gaps: Vec<Range<i64>>,
     /// The producers whose last transactions are aborted here for lack of their markers. Other
     /// partitions may have these transactions as committed.
     pub aborted_producers: Vec<i64>,
@@ -47,7 +52,8 @@ pub struct RestoredPartition {
 impl RestoredPartition {
     /// Adds what the bucket knows of the records behind the end.
     fn with_losses(mut self, found: &Assembled, promise: Option<&Promise>) -> Self {
-        let is_whole = found.known_end_offset <= self.end_offset && found.damage.is_empty();
+        let is_whole = found.known_end_offset <= self.end_offset && found.is_whole();
+        self.gaps = found.lost.iter().filter(|lost| lost.end <= self.end_offset).cloned().collect();
         self.known_end_offset = found.known_end_offset.max(promise.map_or(0, Promise::known_end));
         self.complete_at_ms =
             promise.filter(|_| is_whole).and_then(|it| it.complete_at_ms(self.end_offset));
@@ -60,10 +66,12 @@ pub async fn find_cluster(
     store: Arc<dyn ObjectStore>,
     cluster_id: Option<&str>,
 ) -> Result<Arc<Bucket>, BucketError> {
-    let all: Vec<String> = owners::clusters(&*store).await?.into_iter().collect();
+    let all: Vec<String> = owners::clusters(&store).await?.into_iter().collect();
     let reason = match (cluster_id, &all[..]) {
-        (Some(id), _) if all.iter().any(|known| known == id) => return Ok(Bucket::new(store, id)),
-        (None, [only]) => return Ok(Bucket::new(store, only)),
+        (Some(id), _) if all.iter().any(|known| known == id) => {
+            return Ok(Bucket::for_command(store, id));
+        }
+        (None, [only]) => return Ok(Bucket::for_command(store, only)),
         (_, []) => "no cluster has used this bucket: check bucket.url and its prefix".to_owned(),
         (Some(id), _) => format!("the bucket has no cluster {id}, but: {}", all.join(", ")),
         (None, _) => {
@@ -136,40 +144,21 @@ pub fn image_of(nodes: &Nodes) -> MetadataImage {
     MetadataImage::from_snapshot(Zxid(1), &nodes.iter().map(node).collect::<Vec<_>>()).0
 }
 
-/// All that the bucket has of a partition.
-#[derive(Clone, Debug)]
-pub struct Assembled {
-    /// With the pieces of tails.
-    pub manifest: Manifest,
-    /// The highest leader epoch or generation that has written something.
-    pub last_epoch: i32,
-    pub known_end_offset: i64,
-    /// What is wrong with manifests that were passed over.
-    pub damage: Vec<String>,
+/// Describes what a partition lacks.
+fn losses_of(topic: &str, found: &Assembled) -> Vec<String> {
+    let partition = found.manifest.partition;
+    let describe = |lost: &Range<i64>| {
+        format!(
+            "no object has the offsets {} to {} of {topic}-{partition}",
+            lost.start,
+            lost.end - 1
+        )
+    };
+    found.damage.iter().cloned().chain(found.lost.iter().map(describe)).collect()
 }
 
-/// The tails must have been read before: one is deleted only after a manifest has its records.
-pub async fn assemble(
-    bucket: &Bucket,
-    key: PartitionKey,
-    pieces: &[(&Tail, &TailEntry)],
-) -> Result<Assembled, BucketError> {
-    let (mut manifest, mut last_epoch, mut damage) = (Manifest::empty(key, 0), -1, Vec::new());
-    for object in bucket.list(&key.manifests()).await?.iter().rev() {
-        let Some(rank) = Rank::of(&object.key) else { continue };
-        last_epoch = last_epoch.max(rank.generation);
-        match load_manifest(bucket, key, last_part(&object.key)).await {
-            Ok(found) => {
-                manifest = found;
-                break;
-            }
-            Err(error) if error.is_loss() => damage.push(error.to_string()),
-            Err(error) => return Err(error),
-        }
-    }
-    let known_end_offset = tails::extend(&mut manifest, pieces);
-    let last_epoch = pieces.iter().map(|(_, entry)| entry.leader_epoch).fold(last_epoch, i32::max);
-    Ok(Assembled { manifest, last_epoch, known_end_offset, damage })
+fn text(json: Vec<u8>) -> String {
+    String::from_utf8_lossy(&json).into_owned()
 }
 
 fn outcome(topic: &str, manifest: &Manifest) -> RestoredPartition {
@@ -182,6 +171,7 @@ fn outcome(topic: &str, manifest: &Manifest) -> RestoredPartition {
         complete_at_ms: None,
         known_end_offset: manifest.end_offset,
         aborted_producers: undone.map(|aborted| aborted.producer_id).collect(),
+        gaps: Vec::new(),
         replicas: Vec::new(),
     }
 }

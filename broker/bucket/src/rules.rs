@@ -75,6 +75,27 @@ pub fn bucket_wins(pointer: &RemoteLog, log: &LocalLog, epochs: &[EpochStart]) -
     log.end < pointer.end_offset || differs
 }
 
+/// Whether a replica that was elected has to look for newer records in the tails before it leads.
+/// `last_epoch` is the last that its log has led or copied.
+pub fn needs_salvage(pointer: Option<&RemoteLog>, unclean_epoch: i32, last_epoch: i32) -> bool {
+    unclean_epoch > pointer.map_or(-1, |pointer| pointer.leader_epoch).max(last_epoch)
+}
+
+/// Whether `next` has only caught up with the start that clients see already.
+pub fn is_only_trimmed(
+    base: &Manifest,
+    next: &Manifest,
+    log: &LocalLog,
+    pointer: Option<&RemoteLog>,
+) -> bool {
+    let start = log_start(log.start, log.is_evicted, pointer);
+    start == Some(next.start_offset) && next.start_offset > base.start_offset && {
+        let mut trimmed = base.clone();
+        trimmed.advance_start(next.start_offset);
+        trimmed == *next
+    }
+}
+
 /// The first offset at which the manifest has a record that the log has not, as far as the log
 /// reaches back; the manifest's end if there is none.
 pub fn agreed_until(manifest: &Manifest, log: &LocalLog, epochs: &[EpochStart]) -> i64 {

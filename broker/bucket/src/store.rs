@@ -21,15 +21,24 @@ pub struct Listed {
     pub bytes: u64,
 }
 
+/// A part of a listing.
+#[derive(Clone, Debug, Default)]
+pub struct ListedPage {
+    pub objects: Vec<Listed>,
+    /// The token for the next page, if there is one.
+    pub next: Option<String>,
+}
+
 /// A finished write or deletion shows in all later calls. An object appears whole or not at all.
+/// Each call makes one attempt, which fails when it makes no progress, however long it has taken.
 pub trait ObjectStore: Send + Sync {
     fn put<'a>(&'a self, key: &'a str, content: Bytes) -> Call<'a, ()>;
 
     /// Returns less than `range` if the object is shorter.
     fn get<'a>(&'a self, key: &'a str, range: Option<Range<u64>>) -> Call<'a, Bytes>;
 
-    /// All objects below `prefix`, which ends with a slash, in any order.
-    fn list<'a>(&'a self, prefix: &'a str) -> Call<'a, Vec<Listed>>;
+    /// The objects below `prefix`, which ends with a slash, in the order of their keys.
+    fn list<'a>(&'a self, prefix: &'a str, token: Option<&'a str>) -> Call<'a, ListedPage>;
 
     /// Succeeds if there is no such object.
     fn delete<'a>(&'a self, key: &'a str) -> Call<'a, ()>;

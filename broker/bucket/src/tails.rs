@@ -2,46 +2,48 @@
 
 use std::collections::HashMap;
 
-use crate::bucket::{Bucket, each};
+use crate::bucket::{Bucket, try_each};
 use crate::error::BucketError;
 use crate::format::manifest::Manifest;
 use crate::format::tail::{BackedUp, Behind, TailDirectory, TailEntry};
 use crate::names::{PartitionKey, TAILS, TailName};
-use crate::store::Call;
+use crate::store::{Call, Listed};
 
 #[derive(Clone, Debug)]
 pub struct Tail {
     pub key: String,
+    pub bytes: u64,
     pub name: TailName,
     pub directory: TailDirectory,
 }
 
 /// The oldest first.
-pub async fn list(bucket: &Bucket) -> Result<Vec<(String, TailName)>, BucketError> {
+pub async fn list(bucket: &Bucket) -> Result<Vec<(Listed, TailName)>, BucketError> {
     let listed = bucket.list(TAILS).await?.into_iter();
-    Ok(listed.filter_map(|it| TailName::of(&it.key).map(|name| (it.key, name))).collect())
+    Ok(listed.filter_map(|object| TailName::of(&object.key).map(|name| (object, name))).collect())
 }
 
 /// The tails that could be read, and what is wrong with the others. One that has been deleted since
 /// it was listed is neither.
 pub async fn load(
     bucket: &Bucket,
-    names: Vec<(String, TailName)>,
+    names: Vec<(Listed, TailName)>,
 ) -> Result<(Vec<Tail>, Vec<BucketError>), BucketError> {
-    let mut jobs: Vec<Call<'_, Tail>> = Vec::new();
-    for (key, name) in names {
+    let mut jobs: Vec<Call<'_, Result<Tail, BucketError>>> = Vec::new();
+    for (Listed { key, bytes }, name) in names {
         jobs.push(Box::pin(async move {
-            let directory = bucket.load(&key, Some(0..name.directory_bytes)).await?;
-            Ok(Tail { key, name, directory })
+            match bucket.load(&key, Some(0..name.directory_bytes)).await {
+                Err(error) if error.is_loss() => Ok(Err(error)),
+                directory => Ok(Ok(Tail { key, bytes, name, directory: directory? })),
+            }
         }));
     }
     let (mut tails, mut damaged) = (Vec::new(), Vec::new());
-    for loaded in each(jobs).await {
+    for loaded in try_each(jobs).await? {
         match loaded {
             Ok(tail) => tails.push(tail),
             Err(BucketError::Missing(_)) => {}
-            Err(error) if error.is_loss() => damaged.push(error),
-            Err(error) => return Err(error),
+            Err(error) => damaged.push(error),
         }
     }
     Ok((tails, damaged))
@@ -57,6 +59,14 @@ pub fn by_partition(tails: &[Tail]) -> HashMap<PartitionKey, TailPieces<'_>> {
         }
     }
     pieces
+}
+
+/// The size of one of a partition's tails, or of an object in the sorted listing of its own.
+pub(crate) fn size_of(pieces: &[(&Tail, &TailEntry)], own: &[Listed], key: &str) -> Option<u64> {
+    match own.binary_search_by(|object| object.key.as_str().cmp(key)) {
+        Ok(place) => Some(own[place].bytes),
+        Err(_) => pieces.iter().find(|(tail, _)| tail.key == key).map(|(tail, _)| tail.bytes),
+    }
 }
 
 /// What the last leader of a partition has said about its backup, in its last round. Only this
@@ -112,12 +122,16 @@ pub fn promises(tails: &[Tail]) -> HashMap<PartitionKey, Promise> {
     newest
 }
 
+/// The last unclean election that any of them knows.
+pub(crate) fn unclean_epoch(manifest: &Manifest, pieces: &[(&Tail, &TailEntry)]) -> i32 {
+    pieces.iter().map(|(_, entry)| entry.unclean_epoch).fold(manifest.unclean_epoch, i32::max)
+}
+
 /// Appends the pieces that continue the manifest. All leaders since the last unclean election have
 /// uploaded the same records, so any of their pieces will do. Returns the highest offset in these
 /// pieces, which is beyond the new end if one in between is lost.
 pub fn extend(manifest: &mut Manifest, pieces: &[(&Tail, &TailEntry)]) -> i64 {
-    let epochs = pieces.iter().map(|(_, entry)| entry.unclean_epoch);
-    let unclean_epoch = epochs.fold(manifest.unclean_epoch, i32::max);
+    let unclean_epoch = unclean_epoch(manifest, pieces);
     let mut pieces = pieces.to_vec();
     pieces.retain(|(_, entry)| entry.leader_epoch >= unclean_epoch);
     pieces.sort_by_key(|(_, entry)| entry.piece.base_offset);
@@ -149,7 +163,7 @@ mod tests {
         };
         let name = TailName { written_at_ms: at_ms, broker_id, directory_bytes: 0 };
         let directory = crate::format::unwrap("tail", &crate::format::wrap(&directory)).unwrap();
-        Tail { key: name.key(0), name, directory }
+        Tail { key: name.key(0), bytes: 0, name, directory }
     }
 
     #[test]

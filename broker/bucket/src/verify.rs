@@ -1,22 +1,34 @@
 //! Checks that a bucket has what its manifests, its tails and the cluster's pointers name. Needs no
 //! running cluster, and may run beside one.
 
-use std::collections::{BTreeSet, HashMap};
+mod partition;
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Range;
 
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
 use ottla_common::cluster_tree::{RemoteLog, TreePath};
 use ottla_common::coordination::client::Client;
+use ottla_common::types::TopicId;
+use ottla_metadata::image::MetadataImage;
 use serde::Serialize;
 
-use crate::bucket::{Bucket, each};
+use self::partition::{Checked, PartitionCheck};
+use crate::bucket::{Bucket, each, try_each};
 use crate::error::BucketError;
 use crate::format::manifest::{Extent, Manifest};
 use crate::limits::REQUESTS_AT_ONCE;
-use crate::names::{PartitionKey, TAILS, TOPICS};
-use crate::reader::{load_block, load_index};
-use crate::restore::{assemble, image_of, load_tree};
+use crate::names::{PartitionKey, TOPICS};
+use crate::restore::{image_of, load_tree};
 use crate::store::Call;
 use crate::tails;
+
+/// The listing pauses while the partitions that are being checked have so many objects. Each takes
+/// about 400 bytes.
+const OBJECTS_HELD_MAX: usize = 50_000;
+/// Each of them holds a piece in memory.
+const DEEP_CHECKS_AT_ONCE: usize = 8;
 
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Verification {
@@ -80,70 +92,119 @@ pub async fn verify(
     let (all_tails, damaged) = tails::load(bucket, names).await?;
     report.problems.extend(damaged.iter().map(ToString::to_string));
     let pieces = tails::by_partition(&all_tails);
-    let listed = [bucket.list(TOPICS).await?, bucket.list(TAILS).await?].concat();
-    let sizes: HashMap<&str, u64> = listed.iter().map(|it| (it.key.as_str(), it.bytes)).collect();
     let key_of = |it: &RemoteLog| PartitionKey { topic_id: it.topic_id, partition: it.partition };
     let pointers: HashMap<_, _> = pointers.iter().map(|it| (key_of(it), it)).collect();
-    let mut keys: BTreeSet<_> = listed.iter().filter_map(|it| PartitionKey::of(&it.key)).collect();
-    keys.extend(pieces.keys().chain(pointers.keys()));
     let promises = tails::promises(&all_tails);
-    keys.extend(promises.iter().filter(|(_, it)| it.end_offset > 0).map(|(key, _)| *key));
+    let mut expected: BTreeSet<_> = pieces.keys().chain(pointers.keys()).copied().collect();
+    expected.extend(promises.iter().filter(|(_, it)| it.end_offset > 0).map(|(key, _)| *key));
 
-    let mut jobs: Vec<Call<'_, Verification>> = Vec::new();
-    for key in keys {
-        let name = image.as_ref().and_then(|image| {
-            let live = image.topic_by_id(key.topic_id).map(|topic| topic.name.to_string());
-            live.or_else(|| Some(image.trash.get(&key.topic_id)?.value.name.clone()))
-        });
+    let name_of = |id| topic_name(image.as_ref()?, id);
+    let check = |key: PartitionKey| {
         let pointer = pointers.get(&key).copied();
-        if image.is_some() && name.is_none() && pointer.is_none() {
-            report.unknown_topics.insert(key.topic_id.to_string());
-            continue;
-        }
-        let name = name.unwrap_or_else(|| key.topic_id.to_string());
-        let (pieces, sizes) = (pieces.get(&key).map_or(&[][..], Vec::as_slice), &sizes);
+        let is_known = image.is_none() || name_of(key.topic_id).is_some() || pointer.is_some();
+        let pieces = pieces.get(&key).map_or(&[][..], Vec::as_slice);
         let promise = promises.get(&key).copied();
-        jobs.push(Box::pin(async move {
-            let found = assemble(bucket, key, pieces).await?;
-            let (manifest, mut problems) = (&found.manifest, found.damage);
-            let pointed =
-                pointer.filter(|it| it.has_records() && it.leader_epoch >= manifest.unclean_epoch);
-            let known_end = found.known_end_offset.max(pointed.map_or(0, |it| it.end_offset));
-            if known_end.max(promise.map_or(0, |it| it.due_end(manifest))) > manifest.end_offset {
-                let end = manifest.end_offset;
-                problems.push(format!("no manifest or tail has the offsets from {end} on"));
-            }
-            for extent in &manifest.extents {
-                let size = sizes.get(extent.object.as_str()).copied();
-                match check(bucket, extent, size, reads_all).await {
-                    Err(error) if error.is_loss() => {
-                        let (first, last) = (extent.base_offset, extent.end_offset - 1);
-                        problems.push(format!("offsets {first} to {last}: {error}"));
-                    }
-                    checked => checked?,
-                }
-            }
-            let named = |problem| format!("{name}-{}: {problem}", key.partition);
-            Ok(Verification {
-                pieces: manifest.extents.len(),
-                bytes: manifest.bytes(),
-                problems: problems.into_iter().map(named).collect(),
-                ..Verification::default()
-            })
-        }));
+        let listed = Vec::new();
+        is_known.then_some(PartitionCheck {
+            bucket,
+            key,
+            listed,
+            pieces,
+            pointer,
+            promise,
+            reads_all,
+        })
+    };
+    let at_once = if reads_all { DEEP_CHECKS_AT_ONCE } else { REQUESTS_AT_ONCE };
+    let all = check_all(bucket, expected, at_once, &check).await?;
+    // The objects of a topic that was purged meanwhile are not missed.
+    let mut later = None;
+    if all.values().flatten().any(|checked| !checked.problems.is_empty()) {
+        later = load_tree(bucket, &mut Vec::new()).await?.map(|now| image_of(&now.tree.nodes));
     }
-    // Each of them may hold a piece in memory.
-    let at_once = if reads_all { 8 } else { REQUESTS_AT_ONCE };
-    while !jobs.is_empty() {
-        for checked in each(jobs.drain(..at_once.min(jobs.len())).collect()).await {
-            let checked = checked?;
-            report.partitions += 1;
-            report.pieces += checked.pieces;
-            report.bytes += checked.bytes;
-            report.problems.extend(checked.problems);
-        }
+    for (PartitionKey { topic_id, partition }, checked) in all {
+        let name = name_of(topic_id);
+        let is_gone = later.as_ref().is_some_and(|later| topic_name(later, topic_id).is_none());
+        let Some(checked) = checked.filter(|_| name.is_none() || !is_gone) else {
+            report.unknown_topics.insert(topic_id.to_string());
+            continue;
+        };
+        let name = name.unwrap_or_else(|| topic_id.to_string());
+        report.partitions += 1;
+        report.pieces += checked.pieces;
+        report.bytes += checked.bytes;
+        let named = |problem| format!("{name}-{partition}: {problem}");
+        report.problems.extend(checked.problems.into_iter().map(named));
     }
     Ok(report)
+}
+
+/// The name of a topic that exists, or is in the trash.
+pub(crate) fn topic_name(image: &MetadataImage, id: TopicId) -> Option<String> {
+    let live = image.topic_by_id(id).map(|topic| topic.name.to_string());
+    live.or_else(|| Some(image.trash.get(&id)?.value.name.clone()))
+}
+
+/// Checks each partition as soon as one listing of all has passed it, and then those that are
+/// `expected` and have no objects. `None` stands for one that `check` has declined.
+async fn check_all<'a>(
+    bucket: &Bucket,
+    expected: BTreeSet<PartitionKey>,
+    at_once: usize,
+    check: &(dyn Fn(PartitionKey) -> Option<PartitionCheck<'a>> + Sync),
+) -> Result<BTreeMap<PartitionKey, Option<Checked>>, BucketError> {
+    let (sender, receiver) = tokio::sync::mpsc::channel(1);
+    let listing = async move {
+        let mut listing = bucket.listing(TOPICS);
+        let mut seen = BTreeSet::new();
+        let mut open: Option<PartitionCheck<'a>> = None;
+        // The receiver goes only after a failure, which ends this too.
+        while let Some(page) = listing.next_page().await? {
+            for object in page {
+                let Some(key) = PartitionKey::of(&object.key) else { continue };
+                if seen.insert(key) {
+                    _ = sender.send(std::mem::replace(&mut open, check(key))).await;
+                }
+                if let Some(open) = open.as_mut().filter(|open| open.key == key) {
+                    open.listed.push(object);
+                }
+            }
+        }
+        _ = sender.send(open).await;
+        for key in expected {
+            if seen.insert(key) {
+                _ = sender.send(check(key)).await;
+            }
+        }
+        Ok(seen)
+    };
+    let (seen, mut done) = tokio::try_join!(listing, run_checks(receiver, at_once))?;
+    Ok(seen.into_iter().map(|key| (key, done.remove(&key))).collect())
+}
+
+async fn run_checks(
+    mut queue: tokio::sync::mpsc::Receiver<Option<PartitionCheck<'_>>>,
+    at_once: usize,
+) -> Result<HashMap<PartitionKey, Checked>, BucketError> {
+    let mut running: FuturesUnordered<Call<'_, _>> = FuturesUnordered::new();
+    let mut done = HashMap::new();
+    let mut held = 0;
+    loop {
+        tokio::select! {
+            Some(next) = queue.recv(), if running.len() < at_once && held < OBJECTS_HELD_MAX => {
+                let Some(next) = next else { continue };
+                let (key, objects) = (next.key, next.listed.len());
+                held += objects;
+                running.push(Box::pin(async move { Ok((key, objects, next.run().await?)) }));
+            }
+            Some(result) = running.next() => {
+                let (key, objects, checked) = result?;
+                held -= objects;
+                done.insert(key, checked);
+            }
+            else => return Ok(done),
+        }
+    }
 }
 
 /// Fails unless the bucket has a manifest, and the objects for these offsets in their full length.
@@ -158,29 +219,14 @@ pub async fn check_present(
     let extents: Vec<_> = extents.take_while(|extent| extent.base_offset < offsets.end).collect();
     // In steps, so that a bucket that is down is not asked for each.
     for extents in extents.chunks(8) {
-        let jobs = extents.iter().map(|it| Box::pin(check(bucket, it, None, false)) as _).collect();
-        each::<Result<(), _>>(jobs).await.into_iter().collect::<Result<(), _>>()?;
+        let jobs = extents.iter().map(|extent| Box::pin(check_size(bucket, extent)) as _);
+        try_each(jobs.collect()).await?;
     }
     Ok(())
 }
 
-/// `size` is the object's in a listing, which may have missed a new one.
-async fn check(
-    bucket: &Bucket,
-    extent: &Extent,
-    size: Option<u64>,
-    reads_all: bool,
-) -> Result<(), BucketError> {
+/// Fails unless the extent's object is there, and long enough.
+pub(crate) async fn check_size(bucket: &Bucket, extent: &Extent) -> Result<(), BucketError> {
     let end = extent.end_position();
-    if size.is_none_or(|size| size < end) {
-        bucket.get(&extent.object, Some(end.saturating_sub(1)..end)).await?;
-    }
-    if reads_all {
-        let mut jobs: Vec<Call<'_, ()>> = Vec::new();
-        for block in load_index(bucket, extent).await?.blocks {
-            jobs.push(Box::pin(async move { load_block(bucket, extent, block).await.map(drop) }));
-        }
-        each(jobs).await.into_iter().collect::<Result<(), _>>()?;
-    }
-    Ok(())
+    bucket.get(&extent.object, Some(end.saturating_sub(1)..end)).await.map(drop)
 }

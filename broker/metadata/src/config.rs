@@ -38,6 +38,7 @@ pub mod quotas;
 pub mod reference;
 mod refusal;
 pub(crate) mod relations;
+pub mod restored;
 pub mod schema_validation;
 pub mod topic;
 mod typed_values;

@@ -5,9 +5,11 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use ottla_common::cluster_tree::ConfigKind;
+use ottla_common::types::BrokerId;
 
 use crate::config::broker::UsableOverrides;
 use crate::config::group_bounds::capped;
+use crate::config::restored::keep_records;
 use crate::config::{BrokerConfig, BrokerLayers, Overrides, TopicConfig};
 use crate::image::MetadataImage;
 
@@ -94,8 +96,23 @@ impl DynamicConfig {
 
     /// The effective configs of a topic on this broker.
     pub fn topic(&self, image: &MetadataImage, topic: &str) -> TopicConfig {
-        TopicConfig::effective(&image.topic_overrides(topic), &self.at(image).layers())
+        topic_config(image, topic, self.started_with.broker_id, &self.at(image).layers())
     }
+}
+
+/// The effective configs of a topic on a broker with these layers.
+pub fn topic_config(
+    image: &MetadataImage,
+    topic: &str,
+    broker_id: BrokerId,
+    layers: &BrokerLayers<'_>,
+) -> TopicConfig {
+    let overrides = image.topic_overrides(topic);
+    let mut config = TopicConfig::effective(&overrides, layers);
+    for lost in image.remote.restored_settings.iter().flat_map(|all| all.files_for(broker_id.0)) {
+        keep_records(&mut config, &overrides, layers, lost);
+    }
+    config
 }
 
 #[cfg(test)]

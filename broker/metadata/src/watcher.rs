@@ -23,7 +23,7 @@ use ottla_common::coordination::subscription::{Subscription, SubscriptionEvent};
 use ottla_common::shutdown::Shutdown;
 use ottla_common::tasks;
 use ottla_common::types::Zxid;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 use tracing::{error, warn};
 
@@ -35,11 +35,17 @@ pub struct ImageHandle {
     image: Arc<ArcSwap<MetadataImage>>,
     /// The zxid of the published image; -1 before the first.
     zxid: watch::Receiver<Zxid>,
+    repetition: Arc<Notify>,
 }
 
 impl ImageHandle {
     pub fn load(&self) -> Arc<MetadataImage> {
         self.image.load_full()
+    }
+
+    /// Has the newest image applied and published again, when what it waited for has happened.
+    pub fn apply_again(&self) {
+        self.repetition.notify_one();
     }
 
     /// Notifies of every image published after this call.
@@ -73,14 +79,17 @@ impl ImageHandle {
 pub struct ImagePublisher {
     image: Arc<ArcSwap<MetadataImage>>,
     zxid: watch::Sender<Zxid>,
+    repetition: Arc<Notify>,
 }
 
 /// Creates a handle with an empty image, which the first snapshot replaces.
 pub fn image_channel() -> (ImagePublisher, ImageHandle) {
     let image = Arc::new(ArcSwap::from_pointee(MetadataImage::default()));
     let (sender, receiver) = watch::channel(Zxid(-1));
-    let handle = ImageHandle { image: image.clone(), zxid: receiver };
-    (ImagePublisher { image, zxid: sender }, handle)
+    let repetition = Arc::new(Notify::new());
+    let handle =
+        ImageHandle { image: image.clone(), zxid: receiver, repetition: repetition.clone() };
+    (ImagePublisher { image, zxid: sender, repetition }, handle)
 }
 
 impl ImagePublisher {
@@ -240,6 +249,9 @@ pub async fn follow(
             // Publishing the image again also wakes tasks that wait for what has succeeded now.
             _ = reminders.tick(), if applied.has_published() => {
                 due.get_or_insert_default().is_reminder = true;
+            }
+            () = applied.repetition.notified(), if applied.has_published() => {
+                due.get_or_insert_default();
             }
         }
         if acting.is_terminated()

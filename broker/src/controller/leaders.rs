@@ -13,7 +13,8 @@ use std::sync::Arc;
 
 use ottla_common::cluster_tree::PartitionState;
 use ottla_common::types::{BrokerId, TopicId};
-use ottla_metadata::config::{BrokerConfig, TopicConfig};
+use ottla_metadata::config::BrokerConfig;
+use ottla_metadata::dynamic_config::topic_config;
 use ottla_metadata::image::{MetadataImage, Overrides, TopicChange, TopicImage};
 
 use super::election::{ElectionDecision, ElectionKind, ElectionRules, PartitionElection, Presence};
@@ -172,7 +173,7 @@ pub(crate) fn rules_of(config: &BrokerConfig, image: &MetadataImage, topic: &str
     let all = image.default_broker_overrides();
     // Without this broker's own dynamic configs: they must not decide for the whole cluster.
     let own = Overrides::new();
-    let config = TopicConfig::effective(&image.topic_overrides(topic), &config.layers(&own, &all));
+    let config = topic_config(image, topic, config.broker_id, &config.layers(&own, &all));
     ElectionRules {
         min_insync_replicas: usize::try_from(config.min_insync_replicas).unwrap_or(1),
         // The configs that forbid it may be the ones that are lost.

@@ -14,6 +14,7 @@
 mod compaction;
 mod deleting;
 pub(crate) mod following;
+mod handover;
 mod leadership_status;
 pub(crate) mod leading;
 pub(crate) mod mirroring;
@@ -94,6 +95,7 @@ pub struct Partition {
     committed: Committed,
     mirroring: mirroring::Mirroring,
     tier: tier::Tier,
+    handover: Mutex<handover::Handover>,
     /// The followers' sessions to notify while this replica leads.
     watching: Mutex<Vec<(Weak<FollowerSession>, Key)>>,
 }
@@ -198,6 +200,7 @@ impl Partition {
             committed: Committed::default(),
             mirroring: mirroring::Mirroring::default(),
             tier: tier::Tier::default(),
+            handover: Mutex::default(),
             watching: Mutex::default(),
         });
         partition.listen_to(&partition.log());
@@ -340,14 +343,19 @@ impl Partition {
         // written after this broker registered.
         let broker_epoch =
             broker_epoch.filter(|epoch| *epoch <= state.state_mzxid.0).or(kept_epoch);
-        let Some(broker_epoch) = broker_epoch.filter(|_| is_named) else {
+        let broker_epoch = broker_epoch.filter(|_| is_named);
+        let was_leader = matches!(*role, Role::Leader { .. });
+        let waits = self.waits_for_backup(state, broker_epoch.is_some() && !was_leader);
+        let Some(broker_epoch) = broker_epoch.filter(|_| !waits) else {
             if role.leader_epoch() < 0 {
                 self.drop_outdated_copy(state)?;
             }
             if intake == Intake::Copies && state.leader_epoch > role.leader_epoch() {
                 self.forget_unused_epoch()?;
             }
-            let was_leader = matches!(*role, Role::Leader { .. });
+            if was_leader {
+                self.note_resignation(role.leader_epoch());
+            }
             let leader = state.leader.filter(|_| !is_named);
             *role = Role::Follower { leader_epoch: state.leader_epoch, leader, intake };
             self.hold_tombstones(&role);

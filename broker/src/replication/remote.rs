@@ -12,6 +12,7 @@ use ottla_common::types::TopicPartition;
 use ottla_protocol::error_code::ErrorCode;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 /// How long a failed read is shown to operators.
@@ -19,6 +20,8 @@ const FAILURE_SHOWN: Duration = Duration::from_secs(60);
 
 pub(crate) struct Remote {
     pub reader: RemoteReader,
+    /// Notified when a replica begins to wait for the backup; see `tiering::salvage`.
+    pub awaited: Notify,
     runtime: Handle,
     /// How long a lookup, or a read for the broker itself, waits.
     timeout: Mutex<Duration>,
@@ -29,8 +32,15 @@ pub(crate) struct Remote {
 impl Remote {
     /// Must be called within a Tokio runtime.
     pub(crate) fn new(reader: RemoteReader, timeout: Duration) -> Self {
-        let (is_wrong, failure) = Default::default();
-        Self { reader, runtime: Handle::current(), timeout: Mutex::new(timeout), is_wrong, failure }
+        let (awaited, is_wrong, failure) = Default::default();
+        Self {
+            reader,
+            awaited,
+            runtime: Handle::current(),
+            timeout: Mutex::new(timeout),
+            is_wrong,
+            failure,
+        }
     }
 
     pub(super) fn timeout(&self) -> Duration {

@@ -559,9 +559,9 @@ impl ReplicaManager {
                 configs.apply(partition, placed.replicas.len());
                 self.throttle(partition, &current.overrides);
                 all_applied &= self.apply_state(partition, placed, broker_epoch, intake);
-                if is_restored && !restored.gets_markers(placed.unclean_epoch) {
-                    partition.abort_open_transactions();
-                }
+                partition.abort_once_leading(
+                    is_restored && !restored.gets_markers(placed.unclean_epoch),
+                );
             }
             partitions.push(held);
         }
@@ -618,6 +618,10 @@ impl ReplicaManager {
             && partition.log().dir().offline_reason().is_none()
         {
             fetchers.assign(partition);
+        }
+        if partition.has_deferred_leadership() {
+            self.deferred.lock().insert(partition.topic_partition().topic.clone());
+            return false;
         }
         taken.is_ok()
     }

@@ -4,21 +4,25 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use ottla_bucket::archiver::{LedLog as _, read_piece};
 use ottla_bucket::error::BucketError;
 use ottla_bucket::format::tail::{BackedUp, Behind, TailBuilder, TailEntry};
 use ottla_bucket::names::PartitionKey;
 use ottla_common::clock::{monotonic_ms, wall_time_ms};
 use ottla_common::tasks;
+use ottla_common::types::Uuid;
+use ottla_metadata::config::restored::data_settings;
 use ottla_storage::log::tier::RetentionLimits;
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tokio::time::MissedTickBehavior;
 
 use super::led::Led;
-use super::service::Service;
+use super::service::{Ownership, Service};
 use crate::replication::partition::Partition;
 
 /// A partition that is further behind is left to its own uploads, and delays no other.
@@ -37,6 +41,8 @@ struct Moment {
 /// How far one leadership is backed up.
 #[derive(Clone, Copy, Debug)]
 struct Cursor {
+    /// Of the bucket.
+    owner: Uuid,
     leader_epoch: i32,
     offset: i64,
     complete_at: Option<Moment>,
@@ -62,6 +68,36 @@ pub(super) struct Backup {
     /// Locked for a whole round.
     cursors: tokio::sync::Mutex<HashMap<PartitionKey, Cursor>>,
     complete_at_ms: Mutex<Option<u64>>,
+    is_failing: AtomicBool,
+}
+
+/// The records that a round has to back up: those that this broker has committed as a leader.
+#[derive(Clone, Copy)]
+struct Duty<'a> {
+    partition: &'a Arc<Partition>,
+    leader_epoch: i32,
+    high_watermark: i64,
+    /// The successor backs them up too, but it may stop first.
+    has_resigned: bool,
+}
+
+impl<'a> Duty<'a> {
+    fn of(partition: &'a Arc<Partition>) -> Option<Self> {
+        // Read first: a follower's would include the records of later leaders.
+        let high_watermark = partition.high_watermark();
+        if let Some(leader_epoch) = partition.leadership() {
+            return Some(Self { partition, leader_epoch, high_watermark, has_resigned: false });
+        }
+        let last = partition.resigned()?;
+        let (leader_epoch, high_watermark) = (last.leader_epoch, last.high_watermark);
+        let is_given_up = partition.local_log().unclean_epoch > leader_epoch;
+        (!is_given_up).then_some(Self {
+            partition,
+            leader_epoch,
+            high_watermark,
+            has_resigned: true,
+        })
+    }
 }
 
 /// The tails of one round.
@@ -93,8 +129,8 @@ impl Tails<'_> {
 
 impl Backup {
     pub(super) fn new(service: &Arc<Service>) -> Arc<Self> {
-        let (cursors, complete_at_ms) = Default::default();
-        Arc::new(Self { service: service.clone(), cursors, complete_at_ms })
+        let (cursors, complete_at_ms, is_failing) = Default::default();
+        Arc::new(Self { service: service.clone(), cursors, complete_at_ms, is_failing })
     }
 
     pub(super) fn age_ms(&self) -> Option<u64> {
@@ -112,38 +148,78 @@ impl Backup {
         }
     }
 
-    pub(super) async fn round(&self) {
-        let failure = self.back_up().await.err().filter(|error| *error != BucketError::Outdated);
+    async fn round(&self) {
+        let result = self.back_up(BACKLOG_BYTES_MAX).await;
+        let failure = result.err().filter(|error| *error != BucketError::Outdated);
+        self.is_failing.store(failure.is_some(), Ordering::Relaxed);
         self.service.note("backup", failure.map(|it| format!("cannot back up new records: {it}")));
     }
 
-    async fn back_up(&self) -> Result<(), BucketError> {
+    pub(super) fn is_failing(&self) -> bool {
+        self.is_failing.load(Ordering::Relaxed)
+    }
+
+    /// Backs up all that is left, for as long as that becomes less. No records may arrive.
+    pub(super) async fn finish(&self) -> Result<(), BucketError> {
+        let all = self.service.replicas.all();
+        while all.iter().filter(|partition| partition.flush_appended()).count() > 0 {
+            tokio::time::sleep(FLUSH_WAIT / 10).await;
+        }
+        // A large backlog must not use up the time of the other partitions.
+        let mut left = self.back_up(BACKLOG_BYTES_MAX).await?;
+        while left > 0 {
+            let before = std::mem::replace(&mut left, self.back_up(u64::MAX).await?);
+            if left >= before {
+                return Err(BucketError::Refused(format!(
+                    "{left} offsets wait for an open transaction, or for their partition's upload"
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns how many committed offsets are left.
+    async fn back_up(&self, backlog_bytes_max: u64) -> Result<i64, BucketError> {
         let (service, mut cursors) = (&*self.service, self.cursors.lock().await);
-        let incarnation = service.ownership().ok_or(BucketError::Outdated)?.incarnation;
+        let Ownership { incarnation, id: owner, .. } =
+            service.ownership().ok_or(BucketError::Outdated)?;
+        cursors.retain(|_, cursor| cursor.owner == owner);
         let now = Moment { wall_ms: wall_time_ms(), monotonic_ms: monotonic_ms() };
         // Without a lease, other brokers may lead these partitions and take records.
         let has_lease = service.pointers.client.lease().is_valid();
         let mut backed_up: BTreeMap<_, Vec<_>> = BTreeMap::new();
         let mut all = service.replicas.all();
         all.retain(|partition| service.is_backed_up(partition));
-        let led: Vec<_> =
-            all.iter().filter_map(|it| Some((it, it.leadership()?, it.high_watermark()))).collect();
-        if led.iter().filter(|(partition, ..)| partition.flush_committed()).count() > 0 {
+        let led: Vec<_> = all.iter().filter_map(Duty::of).collect();
+        if led.iter().filter(|duty| duty.partition.flush_committed()).count() > 0 {
             tokio::time::sleep(FLUSH_WAIT).await;
         }
         let mut tails =
             Tails { service, incarnation, open: TailBuilder::default(), sent: Vec::new() };
         let (mut next, mut behind) = (HashMap::with_capacity(led.len()), Vec::new());
-        for (partition, leader_epoch, high_watermark) in led {
+        let mut left = 0;
+        let mut complete_at_ms = Some(now.monotonic_ms);
+        for duty in &led {
+            let Duty { partition, leader_epoch, high_watermark, has_resigned } = *duty;
             let key = partition.key();
-            let first = Cursor { leader_epoch, offset: 0, complete_at: None, mark: None };
+            let first = Cursor { owner, leader_epoch, offset: 0, complete_at: None, mark: None };
             let known = cursors.get(&key).filter(|cursor| cursor.leader_epoch == leader_epoch);
             let mut cursor = known.copied().unwrap_or(first);
-            cursor.offset = add(&mut tails, partition, cursor).await;
+            if has_resigned && cursor.offset >= high_watermark {
+                partition.forget_resignation(leader_epoch);
+                continue;
+            }
+            cursor.offset = add(&mut tails, duty, cursor, backlog_bytes_max).await;
             if tails.open.bytes() >= TAIL_BYTES {
                 tails.send().await?;
             }
             cursor.reached(high_watermark, now);
+            next.insert(key, cursor);
+            left += (high_watermark - cursor.offset).max(0);
+            if has_resigned {
+                continue;
+            }
+            complete_at_ms = complete_at_ms.min(cursor.complete_at.map(|at| at.monotonic_ms));
             if has_lease {
                 // A start that has moved beyond the bucket's end reaches the bucket later.
                 let end =
@@ -160,27 +236,26 @@ impl Backup {
                     complete_at_ms: at.map(|at| at.wall_ms),
                 });
             }
-            next.insert(key, cursor);
         }
         // The last tail vouches for the others.
         tails.wait(0).await?;
         tails.open.directory.led = backed_up;
+        tails.open.directory.settings = Some(data_settings(service.dynamic.started_with()));
         (tails.open.directory.complete_at_ms, tails.open.directory.behind) =
             (Some(now.wall_ms), behind);
         tails.send().await?;
         tails.wait(0).await?;
-        let times = next.values().map(|cursor| cursor.complete_at.map(|at| at.monotonic_ms));
-        *self.complete_at_ms.lock() = times.min().unwrap_or(Some(now.monotonic_ms));
+        *self.complete_at_ms.lock() = complete_at_ms;
         *cursors = next;
-        Ok(())
+        Ok(left)
     }
 }
 
 /// Adds a partition's new records to the open tail. Returns how far the bucket has it then.
-async fn add(tails: &mut Tails<'_>, partition: &Arc<Partition>, cursor: Cursor) -> i64 {
-    let (service, leader_epoch) = (tails.service, cursor.leader_epoch);
-    let retention = RetentionLimits { max_age_ms: None, max_bytes: None };
-    let led = Led { partition, leader_epoch, pointers: &service.pointers, retention };
+async fn add(tails: &mut Tails<'_>, duty: &Duty<'_>, cursor: Cursor, backlog_max: u64) -> i64 {
+    let (service, Duty { partition, leader_epoch, .. }) = (tails.service, *duty);
+    let (pointers, retention) = (&service.pointers, RetentionLimits::default());
+    let led = Led { partition, leader_epoch, pointers, retention, may_resign: duty.has_resigned };
     let (Some(state), pointer) = (led.state(), partition.pointer()) else { return cursor.offset };
     let uploaded = pointer.filter(|pointer| pointer.manifest.is_some());
     // The manifest may have records that this leader has not, until it has written its own.
@@ -193,25 +268,32 @@ async fn add(tails: &mut Tails<'_>, partition: &Arc<Partition>, cursor: Cursor) 
     let can_follow = service.uploads(partition)
         && !partition.is_stalled()
         && from >= state.start.max(state.expired);
-    if from >= state.stable_end || !can_follow || led.bytes_from(from) > BACKLOG_BYTES_MAX {
-        return from;
-    }
-    // The partition's own upload meets the same failure, and reports it.
-    let piece = read_piece(&led, from..state.stable_end, BACKLOG_BYTES_MAX).await;
-    let is_current = led.state().is_some_and(|now| now.expired <= from);
-    let Some(piece) = piece.ok().filter(|it| it.end_offset() > from && is_current) else {
-        return from;
-    };
-    let (end_offset, (piece, content), key) = (piece.end_offset(), piece.finish(), partition.key());
+    let until =
+        state.stable_end.min(if duty.has_resigned { duty.high_watermark } else { i64::MAX });
+    let PartitionKey { topic_id, partition: number } = partition.key();
     let entry = TailEntry {
-        topic_id: key.topic_id,
-        partition: key.partition,
+        topic_id,
+        partition: number,
         leader_epoch,
         unclean_epoch: state.unclean_epoch,
         log_start_offset,
-        position: 0,
-        piece,
+        ..TailEntry::default()
     };
-    tails.open.add(entry, content);
-    end_offset
+    // The partition's own upload meets the same failure, and reports it.
+    if from < until
+        && can_follow
+        && led.bytes_from(from) <= backlog_max
+        && let Ok(piece) = read_piece(&led, from..until, BACKLOG_BYTES_MAX).await
+        && piece.end_offset() > from
+        && led.state().is_some_and(|now| now.expired <= from)
+    {
+        let (end_offset, (piece, content)) = (piece.end_offset(), piece.finish());
+        tails.open.add(TailEntry { piece, ..entry }, content);
+        return end_offset;
+    }
+    // A restore must not bring back what was trimmed since the last manifest.
+    if log_start_offset > partition.manifest_start() && service.uploads(partition) {
+        tails.open.add(entry, Bytes::new());
+    }
+    from
 }

@@ -53,10 +53,11 @@ pub(super) fn is_urgent(service: &Service, partition: &Partition) -> bool {
 pub(super) fn local_limits(service: &Service, partition: &Partition) -> RetentionLimits {
     if lacks_room(service, partition) {
         // Evicting early is better than refusing records.
-        return RetentionLimits { max_age_ms: None, max_bytes: Some(0) };
+        return RetentionLimits { max_age_ms: None, max_bytes: Some(0), is_local: true };
     }
     let tiering = partition.tiering();
-    service.limits(tiering.local_retention_ms, tiering.local_retention_bytes)
+    let limits = service.limits(tiering.local_retention_ms, tiering.local_retention_bytes);
+    RetentionLimits { is_local: true, ..limits }
 }
 
 /// Evicts only what this broker has just found in its own bucket, object by object.

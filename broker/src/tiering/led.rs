@@ -21,12 +21,22 @@ pub(super) struct Led<'a> {
     pub pointers: &'a Pointers,
     /// Of both tiers together.
     pub retention: RetentionLimits,
+    /// Whether its committed records may be read after the leadership has ended.
+    pub may_resign: bool,
+}
+
+impl Led<'_> {
+    /// Only an unclean election cuts committed records from a follower's log.
+    fn is_valid(&self) -> bool {
+        self.partition.leadership() == Some(self.leader_epoch)
+            || (self.may_resign && self.partition.local_log().unclean_epoch <= self.leader_epoch)
+    }
 }
 
 impl LedLog for Led<'_> {
     fn state(&self) -> Option<LocalLog> {
         let state = self.partition.local_log();
-        (self.partition.leadership() == Some(self.leader_epoch)).then_some(state)
+        self.is_valid().then_some(state)
     }
 
     fn epochs(&self) -> Vec<EpochStart> {
@@ -57,8 +67,7 @@ impl LedLog for Led<'_> {
             let request =
                 ReadRequest::new(Reader::Consumer(Isolation::ReadCommitted), offset, max_bytes);
             let read = self.partition.read(ReadRequest { end_offset, ..request }).await;
-            // A follower's log may be cut.
-            if self.partition.leadership() != Some(self.leader_epoch) {
+            if !self.is_valid() {
                 return Err(BucketError::Outdated);
             }
             let read = read.map_err(|refused| match refused.code {

@@ -13,9 +13,10 @@ use ottla_common::cluster_tree::ClusterId;
 use ottla_common::coordination::protocol::ChangeKind;
 use ottla_common::coordination::subscription::{Subscription, SubscriptionEvent};
 use ottla_common::tasks;
+use ottla_common::types::Uuid;
 use parking_lot::Mutex;
 
-use super::service::Service;
+use super::service::{Ownership, Service};
 
 #[derive(Default)]
 struct Followed {
@@ -27,6 +28,7 @@ struct Followed {
 /// The last backup of this controller.
 #[derive(Clone, Copy)]
 struct Written {
+    owner: Uuid,
     changes: u64,
     sequence: u64,
 }
@@ -143,7 +145,9 @@ impl MetadataBackup {
             *written = None;
             return Ok(());
         }
-        let incarnation = service.ownership().ok_or(BucketError::Outdated)?.incarnation;
+        let Ownership { incarnation, id: owner, .. } =
+            service.ownership().ok_or(BucketError::Outdated)?;
+        written.take_if(|written| written.owner != owner);
         let changed = {
             let followed = self.followed.lock();
             // Coordinators that have lost their data must not replace the backup.
@@ -175,7 +179,7 @@ impl MetadataBackup {
                 tasks::spawn_blocking(encode).await.map_err(|_| BucketError::Outdated)??;
             let key = tree_key(incarnation, sequence, fastrand::u64(..));
             service.bucket.put(&key, content.into()).await?;
-            *written = Some(Written { changes, sequence });
+            *written = Some(Written { owner, changes, sequence });
             let sentence = "the backup lacks users, tokens and mirrors: set bucket.backup.password";
             service.note("secrets", omits.then(|| sentence.to_owned()));
         }

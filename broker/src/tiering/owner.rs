@@ -21,9 +21,9 @@ pub(super) async fn watch(service: Arc<Service>) {
         let checked_at_ms = monotonic_ms();
         let checked = check(&service).await;
         match &checked {
-            Ok(BucketOwner { incarnation, .. }) => {
+            Ok(BucketOwner { incarnation, id, .. }) => {
                 service.remote.set_wrong(false);
-                let ownership = Ownership { incarnation: *incarnation, checked_at_ms };
+                let ownership = Ownership { incarnation: *incarnation, id: *id, checked_at_ms };
                 service.ownership.send_replace(Some(ownership));
             }
             Err(BucketError::Refused(_)) => {

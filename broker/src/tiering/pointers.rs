@@ -33,7 +33,8 @@ fn fence(image: &MetadataImage, of: &Partition, epoch: i32) -> Result<Vec<Op>, B
     let key = of.key();
     let topic = image.topic_by_id(key.topic_id).ok_or(BucketError::Outdated)?;
     let state = topic.partition(key.partition).filter(|it| it.leader_epoch == epoch);
-    let state = state.filter(|_| of.leadership() == Some(epoch)).ok_or(BucketError::Outdated)?;
+    let is_elected = of.leadership().or_else(|| of.awaited_epoch()) == Some(epoch);
+    let state = state.filter(|_| is_elected).ok_or(BucketError::Outdated)?;
     let path = PartitionState::path(&topic.name, key.partition);
     let version = Some(state.state_version);
     Ok(vec![topic_check(topic), Op::Check { path, version, czxid: None }])

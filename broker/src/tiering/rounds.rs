@@ -12,7 +12,7 @@ use ottla_bucket::rules::Policy;
 use ottla_common::clock::{monotonic_ms, wall_time_ms};
 use ottla_common::shutdown::Shutdown;
 use ottla_common::tasks;
-use ottla_common::types::TopicPartition;
+use ottla_common::types::{TopicPartition, Uuid};
 use ottla_storage::log::tier::RetentionLimits;
 use tokio::sync::{Mutex, Semaphore};
 use tracing::warn;
@@ -52,6 +52,7 @@ struct Archiving {
     start: i64,
     /// The leader epoch of the last round, if this broker led.
     led_in: Option<i32>,
+    owner: Option<Uuid>,
 }
 
 pub(super) async fn run(service: Arc<Service>, background: Shutdown) {
@@ -72,7 +73,7 @@ pub(super) async fn run(service: Arc<Service>, background: Shutdown) {
             jobs.insert(partition.key(), job.unwrap_or_else(|| Job::new(partition)));
         }
         for job in jobs.values() {
-            if let Some(offset) = job.partition.take_requested_start() {
+            if let Some(offset) = job.partition.take_requested_start().max(job.given_up_until()) {
                 let (pointers, partition) = (service.pointers.clone(), job.partition.clone());
                 // Whoever has asked repeats the request.
                 let moving = async move { _ = pointers.move_start(&partition, offset).await };
@@ -152,6 +153,13 @@ impl Job {
         Arc::new(Self { partition, archiving, downloading, failures })
     }
 
+    /// Where a partition starts whose evicted records were given up with a lost bucket.
+    fn given_up_until(&self) -> Option<i64> {
+        let partition = &self.partition;
+        let is_due = partition.pointer()?.is_given_up() && partition.has_remote_part();
+        (is_due && partition.is_leader()).then(|| partition.figures().offsets.start)
+    }
+
     fn note(&self, work: Work, result: Result<(), BucketError>) {
         self.failures.lock()[work as usize] =
             result.err().filter(|error| *error != BucketError::Outdated);
@@ -166,8 +174,9 @@ impl Job {
         let Ok(mut archiving) = self.archiving.clone().try_lock_owned() else { return };
         let (partition, now_ms) = (&self.partition, monotonic_ms());
         let (leadership, pointer) = (partition.leadership(), partition.pointer());
-        if archiving.led_in != leadership {
-            *archiving = Archiving { led_in: leadership, ..Archiving::default() };
+        let owner = service.ownership().map(|ownership| ownership.id);
+        if archiving.led_in != leadership || archiving.owner != owner {
+            *archiving = Archiving { led_in: leadership, owner, ..Archiving::default() };
             self.note(Work::Uploads, Ok(()));
             self.note(Work::Objects, Ok(()));
         }
@@ -177,7 +186,7 @@ impl Job {
         let start = partition.log_start_offset();
         // A restore must bring back neither deleted records nor keys whose tombstones have gone.
         let cannot_wait = || {
-            let uploaded = pointer.as_ref().map_or(0, |pointer| pointer.end_offset);
+            let uploaded = pointer.as_ref().map_or(0, |pointer| pointer.end_offset).max(start);
             let is_full =
                 partition.bytes_between(uploaded, i64::MAX) >= service.config.object_bytes;
             let is_overtaken = partition.figures().offsets.cleaned > uploaded;
@@ -237,9 +246,15 @@ impl Job {
         let (config, tiering) = (partition.log_config(), partition.tiering());
         let retention = match config.cleanup_delete {
             true => service.limits(config.retention_ms, config.retention_bytes),
-            false => RetentionLimits { max_age_ms: None, max_bytes: None },
+            false => RetentionLimits::default(),
         };
-        let led = Led { partition, leader_epoch, pointers: &service.pointers, retention };
+        let led = Led {
+            partition,
+            leader_epoch,
+            pointers: &service.pointers,
+            retention,
+            may_resign: false,
+        };
         let policy = Policy {
             is_tiered: tiering.is_enabled,
             uploads: service.uploads(partition),
@@ -288,7 +303,7 @@ impl Job {
             None => Ok(has_more),
             Some(offset) => Err(BucketError::Refused(format!(
                 "the log has lost records at offset {offset}. Uploads continue when a replica with \
-                 them leads, or when they are deleted (\"ottla topics trim\")"
+                 them leads, or when retention has passed them"
             ))),
         }
     }

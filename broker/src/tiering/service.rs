@@ -10,7 +10,7 @@ use ottla_bucket::reader::RemoteReader;
 use ottla_common::clock::monotonic_ms;
 use ottla_common::problems::Problems;
 use ottla_common::shutdown::Shutdown;
-use ottla_common::types::{BrokerId, TRANSACTION_STATE};
+use ottla_common::types::{BrokerId, TRANSACTION_STATE, Uuid};
 use ottla_metadata::config::broker::BucketConfig;
 use ottla_metadata::dynamic_config::DynamicConfig;
 use ottla_storage::log::tier::RetentionLimits;
@@ -27,6 +27,8 @@ use crate::replication::replica_manager::ReplicaManager;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Ownership {
     pub incarnation: u32,
+    /// Changes when the bucket is replaced. Nothing that was uploaded before counts then.
+    pub id: Uuid,
     /// When the check began, by the monotonic clock.
     pub checked_at_ms: u64,
 }
@@ -123,6 +125,7 @@ impl Service {
         RetentionLimits {
             max_age_ms: by_age.then_some(retention_ms),
             max_bytes: u64::try_from(retention_bytes).ok(),
+            is_local: false,
         }
     }
 

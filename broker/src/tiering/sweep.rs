@@ -14,8 +14,10 @@ use ottla_bucket::tails::{self, Tail};
 use ottla_common::clock::{monotonic_ms, wall_time_ms};
 use ottla_common::cluster_tree::RemoteLog;
 use ottla_common::coordination::protocol::Op;
+use ottla_common::tasks;
 use ottla_common::types::{BrokerId, TopicId};
 use ottla_metadata::image::MetadataImage;
+use tokio_util::task::AbortOnDropHandle;
 use tracing::info;
 
 use super::service::Service;
@@ -32,6 +34,8 @@ struct Sweeper {
     tails: HashMap<String, Tail>,
     /// With the time of the sweep that found them first.
     unneeded: HashMap<Unneeded, u64>,
+    /// A large topic takes hours, and holds up no other deletion.
+    purging: Option<AbortOnDropHandle<()>>,
 }
 
 pub(super) async fn run(service: Arc<Service>) {
@@ -39,23 +43,27 @@ pub(super) async fn run(service: Arc<Service>) {
     loop {
         tokio::time::sleep(Duration::from_millis(service.config.task_interval_ms)).await;
         let mut failure = None;
-        if service.is_controller() && !service.pointers.image.load().flaws.affect_all() {
+        if service.is_controller()
+            && !service.remote.is_wrong()
+            && !service.pointers.image.load().flaws.affect_all()
+        {
             failure = sweeper.sweep(&service).await.err().filter(|it| *it != BucketError::Outdated);
         } else {
             sweeper = Sweeper::default();
+            service.note("purges", None);
         }
         service.note("deletions", failure.map(|it| format!("cannot delete old objects: {it}")));
     }
 }
 
 impl Sweeper {
-    async fn sweep(&mut self, service: &Service) -> Result<(), BucketError> {
+    async fn sweep(&mut self, service: &Arc<Service>) -> Result<(), BucketError> {
         let (bucket, ownership) =
             (&service.bucket, service.ownership().ok_or(BucketError::Outdated)?);
         let mut listed = tails::list(bucket).await?;
-        let keys: BTreeSet<&String> = listed.iter().map(|(key, _)| key).collect();
+        let keys: BTreeSet<&String> = listed.iter().map(|(object, _)| &object.key).collect();
         self.tails.retain(|key, _| keys.contains(key));
-        listed.retain(|(key, _)| !self.tails.contains_key(key));
+        listed.retain(|(object, _)| !self.tails.contains_key(&object.key));
         let (mut loaded, _) = tails::load(bucket, listed).await?;
         for tail in &mut loaded {
             // Large, and only for restores.
@@ -81,6 +89,7 @@ impl Sweeper {
         let since = |it: Unneeded| (it.clone(), self.unneeded.get(&it).copied().unwrap_or(now_ms));
         self.unneeded = found.into_iter().map(since).collect();
         let mut objects = Vec::new();
+        let mut topics = Vec::new();
         for (unneeded, since_ms) in &self.unneeded {
             if now_ms < since_ms + service.config.delete_delay_ms
                 || ownership.checked_at_ms <= *since_ms
@@ -89,8 +98,12 @@ impl Sweeper {
             }
             match unneeded {
                 Unneeded::Object(key) => objects.push(key.clone()),
-                Unneeded::Topic(id) => purge(service, &image, *id).await?,
+                Unneeded::Topic(id) => topics.push(*id),
             }
+        }
+        if self.purging.as_ref().is_none_or(|task| task.is_finished()) {
+            let task = tasks::spawn(purge_all(service.clone(), topics));
+            self.purging = Some(AbortOnDropHandle::new(task));
         }
         bucket.delete_all(&objects).await
     }
@@ -98,7 +111,7 @@ impl Sweeper {
     fn unneeded_tails(&self, image: &MetadataImage, incarnation: u32) -> Vec<Unneeded> {
         // A restore learns from a broker's last round how recent the backup is.
         let mut last_rounds: HashMap<i32, &String> = HashMap::new();
-        for Tail { key, name, directory } in self.tails.values() {
+        for Tail { key, name, directory, .. } in self.tails.values() {
             let is_recent = wall_time_ms().abs_diff(name.written_at_ms) < DAY_MS;
             let matters = is_recent || image.brokers.contains_key(&BrokerId(name.broker_id));
             if directory.complete_at_ms.is_some() && directory.incarnation == incarnation && matters
@@ -110,7 +123,7 @@ impl Sweeper {
         let mut pointers = image.remote.logs.values();
         let uses_earlier = image.remote.logs.is_empty()
             || pointers.any(|node| node.value.as_ref().is_none_or(|pointer| pointer.uses_tails));
-        let is_unneeded = |Tail { key, name, directory }: &&Tail| {
+        let is_unneeded = |Tail { key, name, directory, .. }: &&Tail| {
             if directory.incarnation != incarnation {
                 return directory.incarnation < incarnation && !uses_earlier;
             }
@@ -133,11 +146,21 @@ fn is_known(image: &MetadataImage, id: TopicId) -> bool {
     image.topic_by_id(id).is_some() || image.trash.contains_key(&id)
 }
 
+async fn purge_all(service: Arc<Service>, topics: Vec<TopicId>) {
+    let mut failure = None;
+    for id in topics {
+        failure = failure.or(purge(&service, id).await.err());
+    }
+    service.note("purges", failure.map(|error| format!("cannot delete a purged topic: {error}")));
+}
+
 /// The marker goes last, so that the next controller finishes the work.
-async fn purge(service: &Service, image: &MetadataImage, id: TopicId) -> Result<(), BucketError> {
-    let listed = service.bucket.list(&topic_prefix(id)).await?;
-    let keys: Vec<String> = listed.into_iter().map(|object| object.key).collect();
-    service.bucket.delete_all(&keys).await?;
+async fn purge(service: &Service, id: TopicId) -> Result<(), BucketError> {
+    let objects = service.bucket.delete_below(&topic_prefix(id)).await?;
+    let image = service.pointers.image.load();
+    if !image.remote.purged.contains(&id) {
+        return Ok(());
+    }
     let pointers = image.remote.logs.range((id, i32::MIN)..=(id, i32::MAX));
     let mut paths: Vec<_> = pointers.map(|((_, number), _)| RemoteLog::path(id, *number)).collect();
     paths.push(RemoteLog::purge_path(id));
@@ -145,6 +168,6 @@ async fn purge(service: &Service, image: &MetadataImage, id: TopicId) -> Result<
         let delete = |path: &String| Op::Delete { path: path.clone(), version: None };
         service.pointers.client.multi(paths.iter().map(delete).collect()).await?;
     }
-    info!(topic_id = %id, objects = keys.len(), "deleted a purged topic from the bucket");
+    info!(topic_id = %id, objects, "deleted a purged topic from the bucket");
     Ok(())
 }

@@ -598,7 +598,8 @@ impl Log {
         let max_age_ms =
             (decides && by_age && config.retention_ms >= 0).then_some(config.retention_ms);
         let max_bytes = u64::try_from(config.retention_bytes).ok().filter(|_| decides);
-        writer.delete_old_segments(RetentionLimits { max_age_ms, max_bytes }, &config, now_ms)
+        let limits = RetentionLimits { max_age_ms, max_bytes, is_local: false };
+        writer.delete_old_segments(limits, &config, now_ms)
     }
 
     /// Sets [`LogOffsets::cleaned_elsewhere`]; `i64::MAX` if there is no other replica.

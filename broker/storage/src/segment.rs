@@ -243,9 +243,13 @@ impl Segment {
     pub(crate) fn newest_ms(&self) -> i64 {
         match self.max_timestamp() {
             timestamp if timestamp >= 0 => timestamp,
-            // If the time is unknown, the segment counts as new, so that retention keeps it.
-            _ => self.file_system.modified_ms(self.file.path()).unwrap_or(i64::MAX),
+            _ => self.written_ms(),
         }
+    }
+
+    /// If the time is unknown, the segment counts as new, so that retention keeps it.
+    pub(crate) fn written_ms(&self) -> i64 {
+        self.file_system.modified_ms(self.file.path()).unwrap_or(i64::MAX)
     }
 
     /// For `map_err`: an error of one of the segment's files.

@@ -1,6 +1,8 @@
 //! What the tree knows of the cluster's bucket: which one it is, and which manifest in it counts
 //! for each partition.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use ottla_protocol::crc32c;
 use serde::{Deserialize, Serialize};
 
@@ -25,6 +27,41 @@ impl BucketOwner {
     codec!(encode_versioned, decode_versioned);
 }
 
+/// What the files of a lost cluster's brokers said about keeping records. A restore writes it, and
+/// the new brokers delete nothing that those settings would keep. It is removed when their own
+/// files agree, or by `ottla bucket confirm-settings`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestoredSettings {
+    pub files: BTreeSet<LostFile>,
+    /// The brokers that have found their files to agree.
+    #[serde(default)]
+    pub settled: BTreeSet<i32>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct LostFile {
+    pub broker_id: i32,
+    /// With the defaults. `None` if the backup lacks them.
+    pub settings: Option<BTreeMap<String, String>>,
+}
+
+impl RestoredSettings {
+    pub const PATH: &str = "/cluster/restored_settings";
+
+    codec!(encode_versioned, decode_versioned);
+
+    /// The files that bind a broker: its predecessor's, or all if it has none.
+    pub fn files_for(&self, broker_id: i32) -> impl Iterator<Item = &LostFile> {
+        let is_new = self.files.iter().all(|file| file.broker_id != broker_id);
+        let is_bound = !self.settled.contains(&broker_id);
+        self.files.iter().filter(move |file| is_bound && (is_new || file.broker_id == broker_id))
+    }
+
+    pub fn is_settled(&self) -> bool {
+        self.files.iter().all(|file| self.settled.contains(&file.broker_id))
+    }
+}
+
 /// A transaction that has records in the bucket, but not its marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UnendedTransaction {
@@ -41,7 +78,7 @@ pub struct UnendedTransaction {
 pub struct RemoteLog {
     pub topic_id: TopicId,
     pub partition: i32,
-    /// The manifest's name; `None` if DeleteRecords came before the first upload.
+    /// The manifest's name; `None` before the first upload to this bucket.
     pub manifest: Option<String>,
     /// The leader epoch in which the manifest was written.
     pub leader_epoch: i32,
@@ -83,6 +120,19 @@ impl RemoteLog {
     pub fn empty(topic_id: TopicId, partition: i32) -> Self {
         let (leader_epoch, start_epoch, last_epoch) = (-1, -1, -1);
         Self { topic_id, partition, leader_epoch, start_epoch, last_epoch, ..Self::default() }
+    }
+
+    /// The pointer for another, empty bucket. See [`RemoteLog::is_given_up`].
+    pub fn without_manifest(&self, is_given_up: bool) -> Self {
+        let Self { topic_id, partition, start_offset, start_epoch, is_tiered, .. } = *self;
+        let leader_epoch = if is_given_up { self.leader_epoch.max(0) } else { -1 };
+        let empty = Self::empty(topic_id, partition);
+        Self { leader_epoch, start_offset, start_epoch, is_tiered, ..empty }
+    }
+
+    /// Whether the bucket was replaced, and the operator has given up what only the lost one had.
+    pub fn is_given_up(&self) -> bool {
+        self.manifest.is_none() && self.leader_epoch >= 0
     }
 
     pub fn has_records(&self) -> bool {

@@ -183,7 +183,7 @@ async fn a_copy_as_of_a_time_is_not_called_complete_if_compaction_was_there_firs
     rig.produce(1).await;
     until_backed_up(&rig, TOPIC, 72).await;
     let (source, name, until_ms) = (TOPIC.to_owned(), "copy".to_owned(), Some(time_of(50)));
-    let wanted = TopicRestore { source, name, until_ms, object_bytes: 2000 };
+    let wanted = TopicRestore { source, name, until_ms, object_bytes: 2000, allow_loss: false };
     let copy = topic::restore(&rig.bucket().await, &rig.tree().await, &wanted).await.unwrap();
     let only = &copy.partitions[0];
     assert_eq!((only.end_offset, only.complete_at_ms), (71, None));

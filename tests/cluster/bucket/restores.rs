@@ -142,7 +142,7 @@ async fn a_deleted_topic_is_copied_as_of_a_time_and_any_replica_can_lead_it() {
     until_backed_up(&rig, "before", 30).await;
     rig.admin.delete_topics(&["before"]).await.unwrap().remove(0).1.unwrap();
     let (source, name, until_ms) = ("before".to_owned(), TOPIC.to_owned(), Some(time_of(24)));
-    let wanted = TopicRestore { source, name, until_ms, object_bytes: 2000 };
+    let wanted = TopicRestore { source, name, until_ms, object_bytes: 2000, allow_loss: false };
     let (bucket, tree) = (rig.bucket().await, rig.tree().await);
     let copy = topic::restore(&bucket, &tree, &wanted).await.unwrap().partitions.remove(0);
     assert_eq!((copy.end_offset, copy.known_end_offset), (25, 25), "the rest is not missing");
@@ -166,7 +166,7 @@ async fn a_copy_is_complete_only_until_the_earliest_record_that_it_lacks_and_kee
     }
     until_backed_up(&rig, TOPIC, 5).await;
     let (source, name, until_ms) = (TOPIC.to_owned(), "copy".to_owned(), Some(time_of(100)));
-    let wanted = TopicRestore { source, name, until_ms, object_bytes: 2000 };
+    let wanted = TopicRestore { source, name, until_ms, object_bytes: 2000, allow_loss: false };
     let copy = topic::restore(&rig.bucket().await, &rig.tree().await, &wanted).await.unwrap();
     let only = &copy.partitions[0];
     assert_eq!((only.end_offset, only.complete_at_ms), (2, Some(time_of(3) - 1)));
@@ -193,7 +193,8 @@ async fn a_backup_that_was_switched_off_is_not_taken_for_a_current_one() {
     let found = verify(&bucket, &[], true, None).await.unwrap();
     assert_eq!((found.metadata_at_ms, found.problems.len()), (None, 0));
     let (source, name) = (TOPIC.to_owned(), "copy".to_owned());
-    let wanted = TopicRestore { source, name, until_ms: None, object_bytes: 2000 };
+    let wanted =
+        TopicRestore { source, name, until_ms: None, object_bytes: 2000, allow_loss: false };
     let copy = topic::restore(&bucket, &rig.tree().await, &wanted).await.unwrap();
     assert_eq!(copy.partitions[0].end_offset, 5);
 
@@ -217,7 +218,13 @@ async fn the_backup_of_a_compacted_topic_shrinks_and_is_restored_twice() {
         // They were written with more than 50,000 bytes.
         until!(rig.pointer(TOPIC).is_some_and(|pointer| pointer.bytes < 15_000));
         let (source, name) = (TOPIC.to_owned(), format!("copy-{}", rig.next));
-        let wanted = TopicRestore { source, name, until_ms: Some(time_of(9)), object_bytes: 2000 };
+        let wanted = TopicRestore {
+            source,
+            name,
+            until_ms: Some(time_of(9)),
+            object_bytes: 2000,
+            allow_loss: false,
+        };
         let copy = topic::restore(&rig.bucket().await, &rig.tree().await, &wanted).await.unwrap();
         assert_eq!(copy.partitions[0].complete_at_ms, None, "compaction has taken those values");
         lose_all_machines(&mut rig).await;
@@ -274,7 +281,8 @@ async fn the_copy_of_a_topic_avoids_a_cordoned_broker() {
     rig.brokers.set_property("cordoned.log.dirs", Some("*"));
     rig.brokers.start_broker(2).await.unwrap();
     let (source, name) = (TOPIC.to_owned(), "copy".to_owned());
-    let wanted = TopicRestore { source, name, until_ms: None, object_bytes: 2000 };
+    let wanted =
+        TopicRestore { source, name, until_ms: None, object_bytes: 2000, allow_loss: false };
     let copies = topic::restore(&rig.bucket().await, &rig.tree().await, &wanted).await.unwrap();
     assert_eq!(copies.partitions[0].replicas, [BrokerId(1)]);
     rig.brokers.stop().await;
@@ -391,8 +399,8 @@ async fn refusals_change_nothing_and_a_lost_password_can_be_given_up() {
     tree.delete("/config", None).await.unwrap();
 
     // A running broker whose clock is years behind.
-    for (key, _) in tails::list(&bucket).await.unwrap() {
-        bucket.delete(&key).await.unwrap();
+    for (object, _) in tails::list(&bucket).await.unwrap() {
+        bucket.delete(&object.key).await.unwrap();
     }
     let write_tail = async |at_ms: i64| {
         let mut tail = TailBuilder::default();

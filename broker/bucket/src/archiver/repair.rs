@@ -3,16 +3,18 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use bytes::Bytes;
 use tracing::warn;
 
 use super::writer::ManifestWriter;
 use super::{LedLog, read_piece};
-use crate::bucket::Bucket;
+use crate::bucket::{Bucket, each};
 use crate::error::BucketError;
 use crate::format::manifest::{Extent, Manifest};
 use crate::limits::OBJECTS_PER_COMMIT_MAX;
 use crate::names::TAILS;
 use crate::reader::load_piece;
+use crate::store::Call;
 
 /// Uploads the extents of `lost` objects again, as far as they lie in `local`. Returns whether more
 /// are left.
@@ -60,27 +62,55 @@ pub(super) async fn leave_tails(
     object_bytes: u64,
     lost: &mut BTreeSet<String>,
 ) -> Result<bool, BucketError> {
-    let (mut content, mut moved) = (Vec::new(), Vec::new());
-    for (place, extent) in manifest.extents.iter().enumerate() {
-        if !extent.object.starts_with(TAILS) || content.len() as u64 >= object_bytes {
-            continue;
-        }
-        match load_piece(bucket, extent).await {
-            Ok(piece) => {
-                moved.push((place, content.len() as u64));
-                content.extend_from_slice(&piece);
-            }
-            Err(error) if error.is_loss() => _ = lost.insert(extent.object.clone()),
-            Err(error) => return Err(error),
+    let mut places: Vec<usize> = (0..manifest.extents.len()).collect();
+    places.retain(|place| manifest.extents[*place].object.starts_with(TAILS));
+    while !places.is_empty() {
+        let count = places.len();
+        let damaged = copy_extents(bucket, writer, manifest, &mut places, object_bytes).await?;
+        let has_copied = damaged.len() < count - places.len();
+        lost.extend(damaged);
+        if has_copied {
+            break;
         }
     }
-    let Some(&(first, _)) = moved.first() else { return Ok(false) };
+    Ok(!places.is_empty())
+}
+
+/// Takes as many of the first `places` as fill an object, and copies their extents to it. Returns
+/// the objects of those that cannot be read.
+pub(crate) async fn copy_extents(
+    bucket: &Bucket,
+    writer: &mut ManifestWriter,
+    manifest: &mut Manifest,
+    places: &mut Vec<usize>,
+    object_bytes: u64,
+) -> Result<Vec<String>, BucketError> {
+    let mut jobs: Vec<Call<'_, Bytes>> = Vec::new();
+    let mut bytes = 0;
+    while bytes < object_bytes
+        && let Some(place) = places.get(jobs.len())
+    {
+        let extent = &manifest.extents[*place];
+        bytes += extent.index_bytes + extent.bytes;
+        jobs.push(Box::pin(load_piece(bucket, extent)));
+    }
+    let loaded = each(jobs).await;
+    let (mut content, mut moved, mut damaged) = (Vec::new(), Vec::new(), Vec::new());
+    for (place, piece) in places.drain(..loaded.len()).zip(loaded) {
+        match piece {
+            Err(error) if error.is_loss() => damaged.push(manifest.extents[place].object.clone()),
+            piece => {
+                moved.push((place, content.len() as u64));
+                content.extend_from_slice(&piece?);
+            }
+        }
+    }
+    let Some(&(first, _)) = moved.first() else { return Ok(damaged) };
     let object = writer.piece_key(manifest.extents[first].base_offset);
-    let is_full = content.len() as u64 >= object_bytes;
     bucket.put(&object, content.into()).await?;
     for (place, position) in moved {
         let new = Extent { object: object.clone(), position, ..manifest.extents[place] };
         manifest.replace(place, new);
     }
-    Ok(is_full)
+    Ok(damaged)
 }

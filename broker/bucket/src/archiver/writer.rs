@@ -7,16 +7,15 @@ use crate::error::BucketError;
 use crate::format;
 use crate::format::manifest::{Manifest, Page};
 use crate::format::piece::PieceBuilder;
-use crate::names::{PartitionKey, Rank, last_part};
+use crate::names::{PartitionKey, Rank};
+use crate::store::Call;
 
 /// The highest rank last.
 pub async fn manifest_names(
     bucket: &Bucket,
     key: PartitionKey,
 ) -> Result<Vec<String>, BucketError> {
-    let listed = bucket.list(&key.manifests()).await?;
-    let ours = listed.iter().filter(|object| Rank::of(&object.key).is_some());
-    Ok(ours.map(|object| last_part(&object.key).to_owned()).collect())
+    Ok(key.manifests_among(&bucket.list(&key.manifests()).await?))
 }
 
 pub struct ManifestWriter {
@@ -47,6 +46,23 @@ impl ManifestWriter {
     pub fn stay_above(&mut self, generation: i32, found: Option<Rank>) {
         let first = Rank { generation, sequence: 0 };
         self.rank = self.rank.max(first).max(found.unwrap_or_default());
+    }
+
+    /// Makes a leader's next manifest outrank the `highest` one that it has found.
+    pub(crate) async fn succeed<'a>(
+        &mut self,
+        highest: Rank,
+        leader_epoch: i32,
+        confirm_leader: impl Fn() -> Call<'a, ()>,
+    ) -> Result<(), BucketError> {
+        let mut generation = leader_epoch.max(self.rank.generation);
+        if highest.generation > generation {
+            // A successor's manifests must stay the newest. Without one, epochs have gone back.
+            confirm_leader().await?;
+            generation = highest.generation.saturating_add(1);
+        }
+        self.stay_above(generation, Some(highest));
+        Ok(())
     }
 
     pub(crate) fn piece_key(&mut self, base_offset: i64) -> String {

@@ -1,5 +1,7 @@
 //! A *manifest*: which pieces make up a partition's part in the bucket.
 
+use std::ops::Range;
+
 use ottla_common::cluster_tree::{RemoteLog, UnendedTransaction};
 use ottla_common::types::TopicId;
 use serde::{Deserialize, Serialize};
@@ -9,7 +11,7 @@ use crate::limits::PAGE_EXTENTS;
 use crate::names::{PartitionKey, TAILS};
 
 /// A piece, and the offsets that are read from it. It may have more.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Extent {
     pub object: String,
     pub position: u64,
@@ -22,6 +24,15 @@ pub struct Extent {
 }
 
 impl Extent {
+    /// Stands for offsets whose object is not known, during a recovery. It is never stored.
+    pub(crate) fn gap(offsets: Range<i64>) -> Self {
+        Self { base_offset: offsets.start, end_offset: offsets.end, ..Self::default() }
+    }
+
+    pub(crate) fn is_gap(&self) -> bool {
+        self.object.is_empty()
+    }
+
     /// The size that its object has at least.
     pub fn end_position(&self) -> u64 {
         self.position + self.index_bytes + self.bytes
@@ -122,6 +133,13 @@ impl Manifest {
             end_offset: piece.end_offset,
             max_timestamp: if piece.max_timestamp < 0 { now_ms } else { piece.max_timestamp },
         });
+    }
+
+    /// Appends a gap, which ends all transactions.
+    pub(crate) fn push_gap(&mut self, end_offset: i64) {
+        self.extents.push(Extent::gap(self.end_offset..end_offset));
+        self.end_offset = end_offset;
+        self.unended.clear();
     }
 
     /// Reads the offsets of an extent from another piece. Pages from its own on are written again.

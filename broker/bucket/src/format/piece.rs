@@ -176,13 +176,36 @@ impl PieceBuilder {
         }
     }
 
+    /// Without the size of the index.
+    pub(crate) fn summary(&self) -> PieceSummary {
+        PieceSummary { unended: self.unended.values().copied().collect(), ..self.summary.clone() }
+    }
+
+    /// Those that are known to lack their markers at the end, the aborted ones last.
+    pub(crate) fn open_transactions(mut self) -> Vec<UnendedTransaction> {
+        for (producer_id, first_offset) in self.aborting {
+            let earlier = UnendedTransaction {
+                producer_id,
+                producer_epoch: 0,
+                first_offset,
+                is_aborted: true,
+            };
+            self.unended.entry(producer_id).or_insert(earlier);
+        }
+        let mut open: Vec<_> = self.unended.into_values().collect();
+        open.sort_by_key(|transaction| transaction.is_aborted);
+        open
+    }
+
     pub fn finish(mut self) -> (PieceSummary, Bytes) {
+        let summary = self.summary();
         for (producer_id, first_offset) in self.aborting {
             self.index.aborted.push(Aborted { producer_id, first_offset, last_offset: i64::MAX });
         }
         let index = super::wrap(&self.index);
-        self.summary.index_bytes = index.len() as u64;
-        self.summary.unended = self.unended.into_values().collect();
-        (self.summary, super::join(index, self.batches))
+        (
+            PieceSummary { index_bytes: index.len() as u64, ..summary },
+            super::join(index, self.batches),
+        )
     }
 }

@@ -1,6 +1,6 @@
 //! A *tail*: the newest records of all partitions that one broker leads, in one object, so that a
 //! backup every few seconds costs one request. A directory comes first, then the pieces. Only a
-//! restore turns them into extents.
+//! recovery turns them into extents.
 
 use std::collections::BTreeMap;
 
@@ -21,6 +21,7 @@ pub struct TailEntry {
     pub log_start_offset: i64,
     /// From the end of the directory.
     pub position: u64,
+    /// Empty if the entry only tells of a start that the manifest lacks.
     pub piece: PieceSummary,
 }
 
@@ -56,6 +57,9 @@ pub struct TailDirectory {
     #[serde(default)]
     pub led: BTreeMap<TopicId, Vec<BackedUp>>,
     pub behind: Vec<Behind>,
+    /// In the last tail of a round: those of the broker's file that decide about data.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub settings: Option<BTreeMap<String, String>>,
     pub entries: Vec<TailEntry>,
 }
 

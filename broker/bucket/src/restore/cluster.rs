@@ -7,26 +7,26 @@ use std::time::Duration;
 
 use ottla_common::clock::wall_time_ms;
 use ottla_common::cluster_tree::{
-    BucketOwner, ClusterId, ControllerEpoch, PartitionAssignment, PartitionState, RemoteLog,
-    TopicAssignment, TrashedTopic, access,
+    BucketOwner, ClusterId, ControllerEpoch, LostFile, PartitionState, RemoteLog, TrashedTopic,
+    access,
 };
 use ottla_common::coordination::client::Client;
 use ottla_common::coordination::protocol::Op;
 use ottla_common::types::{TRANSACTION_STATE, Uuid};
+use ottla_metadata::config::{BrokerConfig, restored};
 use ottla_metadata::image::MetadataImage;
 use serde::Serialize;
 
-use super::{
-    Assembled, NewestTree, RestoredPartition, assemble, create, groups, image_of, load_tree,
-};
+use super::{NewestTree, RestoredPartition, additions, create, groups, image_of, load_tree, text};
 use crate::archiver::writer::ManifestWriter;
-use crate::bucket::{Bucket, each};
+use crate::bucket::{Bucket, try_each};
 use crate::error::BucketError;
 use crate::format::tail::TailDirectory;
 use crate::format::tree::Nodes;
 use crate::limits::EPOCH_STEP;
 use crate::names::PartitionKey;
 use crate::owners;
+use crate::recovery::{Assembled, assemble, gaps};
 use crate::store::Call;
 use crate::tails::{self, Promise, Tail};
 
@@ -40,7 +40,7 @@ const NEWEST_TAILS: usize = 8;
 #[derive(Clone, Debug, Default)]
 pub struct RestoreOptions {
     pub password: Option<String>,
-    /// Continue if metadata in the bucket is damaged, or encrypted with an unknown password.
+    /// Continue if objects are missing or damaged, or encrypted with an unknown password.
     pub allow_loss: bool,
 }
 
@@ -52,13 +52,25 @@ pub struct RestoreReport {
     /// The brokers to start.
     pub brokers: BTreeSet<i32>,
     pub partitions: Vec<RestoredPartition>,
-    /// The partitions of topics that were created after the last backup of the metadata.
+    /// The new names of topics that were created after the last backup of the metadata.
+    pub unnamed_topics: Vec<String>,
+    /// The partitions of such topics that have no records.
     pub omitted_partitions: Vec<String>,
     /// Znodes of users, tokens, mirrors and brokers' passwords that are not restored.
     pub omitted_secrets: usize,
     /// The positions of groups that were beyond the ends of their partitions.
     pub lowered_positions: Vec<String>,
     pub damage: Vec<String>,
+    /// What the lost brokers' files said about keeping data.
+    pub lost_files: BTreeSet<LostFile>,
+    /// Filled by [`RestoreReport::compare_settings`].
+    pub setting_differences: Vec<String>,
+}
+
+impl RestoreReport {
+    pub fn compare_settings(&mut self, config: &BrokerConfig) {
+        self.setting_differences = restored::differences(self.lost_files.iter(), config);
+    }
 }
 
 pub(super) struct Planned {
@@ -113,6 +125,7 @@ pub async fn restore(
             writer.stay_above(epoch, None);
             // Tails that the lost cluster writes from now on never count.
             (manifest.leader_epoch, manifest.unclean_epoch) = (epoch, epoch);
+            gaps::fill(bucket, &mut writer, manifest).await?;
             if let Some(piece) = correction {
                 writer.append(manifest, piece, wall_time_ms()).await?;
             }
@@ -121,8 +134,7 @@ pub async fn restore(
         }));
     }
     nodes.insert(RemoteLog::PARENT.to_owned(), String::new());
-    for pointer in each(jobs).await {
-        let pointer = pointer?;
+    for pointer in try_each(jobs).await? {
         nodes.insert(RemoteLog::path(pointer.topic_id, pointer.partition), text(pointer.encode()));
     }
     renew(&mut nodes, &image, &partitions);
@@ -192,8 +204,8 @@ async fn refuse_running(bucket: &Bucket) -> Result<(), BucketError> {
     let least_ms = directory.interval_ms.saturating_add(1000).min(WATCH_MS_MAX);
     tokio::time::sleep(Duration::from_millis(silence_ms.saturating_sub(age_ms).max(least_ms)))
         .await;
-    let known: BTreeSet<&String> = before.iter().map(|(key, _)| key).collect();
-    match tails::list(bucket).await?.iter().find(|(key, _)| !known.contains(key)) {
+    let known: BTreeSet<&String> = before.iter().map(|(object, _)| &object.key).collect();
+    match tails::list(bucket).await?.iter().find(|(object, _)| !known.contains(&object.key)) {
         None => Ok(()),
         Some((_, name)) => Err(BucketError::Refused(format!(
             "broker {} of this cluster is running and writes to the bucket. Stop all its brokers \
@@ -207,8 +219,9 @@ fn refuse_damage(report: &RestoreReport, options: &RestoreOptions) -> Result<(),
     match report.damage.first().filter(|_| !options.allow_loss) {
         None => Ok(()),
         Some(first) => Err(BucketError::Refused(format!(
-            "{first}. --dry-run shows all damage and what is left; --allow-loss restores that, \
-             and the brokers then delete the objects that it does not need"
+            "{first}. If the bucket is still being copied, wait for that. --dry-run shows all \
+             damage and what is left; --allow-loss restores that, and the \
+             brokers then delete the objects that it does not need"
         ))),
     }
 }
@@ -239,7 +252,8 @@ async fn plan(bucket: &Arc<Bucket>, options: &RestoreOptions) -> Result<Plan, Bu
     let (all_tails, damaged) = tails::load(bucket, tails::list(bucket).await?).await?;
     report.damage.extend(damaged.iter().map(ToString::to_string));
     let (pieces, promises) = (tails::by_partition(&all_tails), tails::promises(&all_tails));
-    add_partitions(&mut tree.nodes, pieces.keys().chain(promises.keys()));
+    report.unnamed_topics = additions::add_topics(&mut tree.nodes, &all_tails, tree.taken_at_ms);
+    additions::add_partitions(&mut tree.nodes, pieces.keys().chain(promises.keys()));
     let image = image_of(&tree.nodes);
 
     let live = image.topics.values().filter(|topic| &*topic.name != TRANSACTION_STATE);
@@ -261,6 +275,7 @@ async fn plan(bucket: &Arc<Bucket>, options: &RestoreOptions) -> Result<Plan, Bu
             let pieces = pieces.get(&key).map_or(&[][..], Vec::as_slice);
             jobs.push(Box::pin(async move {
                 let mut found = assemble(bucket, key, pieces).await?;
+                found.give_up_lost(bucket).await?;
                 if !is_copy {
                     found.manifest.abort_unended();
                 }
@@ -269,56 +284,11 @@ async fn plan(bucket: &Arc<Bucket>, options: &RestoreOptions) -> Result<Plan, Bu
             }));
         }
     }
-    let partitions = each(jobs).await.into_iter().collect::<Result<Vec<_>, _>>()?;
+    let partitions = try_each(jobs).await?;
     describe(&mut report, &image, &partitions, &promises, &last_rounds(&all_tails, incarnation));
-    report.omitted_partitions = created_later(&image, &promises, tree.taken_at_ms);
+    report.omitted_partitions = additions::created_later(&image, &promises, tree.taken_at_ms);
+    report.lost_files = additions::add_settings(&mut tree.nodes, &all_tails, &report.brokers);
     Ok(Plan { nodes: tree.nodes, image, partitions, report })
-}
-
-/// Gives topics the partitions that were added after the backup of the tree. Otherwise their
-/// objects would be taken for those of the next partitions that are added.
-fn add_partitions<'a>(nodes: &mut Nodes, backed_up: impl Iterator<Item = &'a PartitionKey>) {
-    let mut last = HashMap::new();
-    for key in backed_up {
-        let known = last.entry(key.topic_id).or_insert(key.partition);
-        *known = key.partition.max(*known);
-    }
-    for topic in image_of(nodes).topics.values() {
-        let path = TopicAssignment::path(&topic.name);
-        let found = nodes.get(&path).and_then(|it| TopicAssignment::decode(it.as_bytes()).ok());
-        let Some((mut assignment, &last)) = found.zip(last.get(&topic.id)) else { continue };
-        let earlier = assignment.partitions.clone();
-        // Each is placed like one of the earlier partitions.
-        for (number, like) in (0..=last).zip(earlier.iter().cycle()).skip(earlier.len()) {
-            let replicas = like.replicas.clone();
-            assignment.partitions.push(PartitionAssignment { replicas, ..Default::default() });
-            nodes.insert(PartitionState::partition_path(&topic.name, number), String::new());
-            let state = PartitionState::default().encode();
-            nodes.insert(PartitionState::path(&topic.name, number), text(state));
-        }
-        if assignment.partitions.len() > earlier.len() {
-            nodes.insert(path, text(assignment.encode()));
-        }
-    }
-}
-
-/// The partitions that had a leader after the backup of the tree, and are not in it.
-fn created_later(
-    image: &MetadataImage,
-    promises: &HashMap<PartitionKey, Promise>,
-    taken_at_ms: i64,
-) -> Vec<String> {
-    let mut found = Vec::new();
-    for (&PartitionKey { topic_id, partition }, promise) in promises {
-        let is_known = image.topic_by_id(topic_id).is_some()
-            || image.trash.contains_key(&topic_id)
-            || image.remote.purged.contains(&topic_id);
-        if !is_known && promise.round_at_ms > taken_at_ms {
-            found.push(format!("ID {topic_id}, partition {partition}"));
-        }
-    }
-    found.sort();
-    found
 }
 
 /// The last complete round of each broker.
@@ -351,20 +321,19 @@ fn describe(
             outcome.known_end_offset = outcome.known_end_offset.max(lag.high_watermark);
         }
         let due_end = found.known_end_offset.max(promise.map_or(0, |it| it.due_end(manifest)));
-        if due_end > manifest.end_offset {
+        if due_end > found.lost.last().map_or(0, |lost| lost.end).max(manifest.end_offset) {
             let RestoredPartition { partition, end_offset, .. } = outcome;
             report.damage.push(format!(
                 "{topic}-{partition} was backed up until offset {due_end}, but no manifest or tail \
                  has offset {end_offset}"
             ));
         }
-        report.damage.extend(found.damage.iter().cloned());
         report.partitions.push(outcome);
     }
-}
-
-fn text(json: Vec<u8>) -> String {
-    String::from_utf8_lossy(&json).into_owned()
+    // Also in the trash: the restore gives up what is missing there.
+    for Planned { topic, found, .. } in partitions {
+        report.damage.extend(super::losses_of(topic, found));
+    }
 }
 
 /// Raises all epochs, and puts all replicas into the ISRs: each has as little as the others.

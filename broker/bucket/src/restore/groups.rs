@@ -15,7 +15,6 @@ use ottla_protocol::records::{BatchBuilder, BatchOptions, Record, RecordLimits};
 use ottla_protocol::wire::{Decode, Reader};
 use ottla_share::coordinator::StateRewind;
 
-use super::Assembled;
 use super::cluster::{Planned, RestoreReport};
 use crate::bucket::{Bucket, each};
 use crate::error::BucketError;
@@ -23,6 +22,7 @@ use crate::format::manifest::Manifest;
 use crate::format::piece::{Chunk, PieceBuilder};
 use crate::names::PartitionKey;
 use crate::reader::{RemoteRead, RemoteReader};
+use crate::recovery::Assembled;
 use crate::store::Call;
 
 const CACHE_BYTES: u64 = 256 << 20;
@@ -43,6 +43,11 @@ pub(super) async fn corrections(
     let scanned = scan_all(bucket, partitions).await;
     let mut pieces = HashMap::new();
     for (planned, scanned) in partitions.iter_mut().filter(|it| has_positions(it)).zip(scanned) {
+        if !planned.found.lost.is_empty() {
+            let partition = planned.found.manifest.partition;
+            let name = format!("{}-{partition}", planned.topic);
+            report.damage.insert(0, format!("the positions of groups in {name} lack commits"));
+        }
         let ((found, hole), manifest) = (scanned?, &mut planned.found.manifest);
         if let Some((offset, error)) = hole {
             report.damage.push(format!(

@@ -2,8 +2,8 @@
 //! copy has objects of its own, so neither topic's retention affects the other.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use ottla_common::clock::wall_time_ms;
 use ottla_common::cluster_tree::{
     ClusterId, ConfigKind, ConfigOverrides, PartitionAssignment, PartitionState, RemoteLog,
     TopicAssignment,
@@ -15,21 +15,18 @@ use ottla_common::topic_name::check_topic_name;
 use ottla_common::types::{TopicId, Uuid, is_internal_name};
 use ottla_metadata::config::Overrides;
 use ottla_metadata::image::MetadataImage;
-use ottla_protocol::record_batch::{batches, last_gap_end};
-use ottla_protocol::records::RecordLimits;
 use serde::Serialize;
 
-use super::{RestoredPartition, assemble, create, image_of, load_tree, outcome};
-use crate::archiver::writer::ManifestWriter;
+use super::copy::PartitionCopy;
+use super::{RestoredPartition, create, image_of, load_tree};
 use crate::bucket::Bucket;
 use crate::error::BucketError;
-use crate::format::manifest::Manifest;
-use crate::format::piece::{Chunk, PieceBuilder};
-use crate::limits::REQUEST_TIMEOUT;
 use crate::names::{PartitionKey, topic_prefix};
-use crate::reader::{RemoteRead, RemoteReader};
+use crate::reader::RemoteReader;
 use crate::tails;
 
+/// For each page of the coordinators' tree.
+const TREE_TIMEOUT: Duration = Duration::from_secs(60);
 const CACHE_BYTES: u64 = 128 << 20;
 
 #[derive(Clone, Debug)]
@@ -40,6 +37,8 @@ pub struct TopicRestore {
     /// Each partition ends before its first batch with a later timestamp.
     pub until_ms: Option<i64>,
     pub object_bytes: u64,
+    /// Leave out the records whose objects are missing or damaged.
+    pub allow_loss: bool,
 }
 
 #[derive(Clone, Debug, Default, Serialize)]
@@ -89,9 +88,9 @@ pub async fn cluster_id(client: &Client) -> Result<Option<String>, BucketError> 
 }
 
 /// The cluster as it is now.
-async fn present(client: &Client) -> Result<MetadataImage, BucketError> {
+pub(crate) async fn present(client: &Client) -> Result<MetadataImage, BucketError> {
     let mut tree = Subscription::open(client, "/");
-    match tokio::time::timeout(REQUEST_TIMEOUT, tree.next()).await {
+    match tree.next_unless_stalled(TREE_TIMEOUT).await {
         Ok(Some(SubscriptionEvent::Snapshot { zxid, nodes })) => {
             Ok(MetadataImage::from_snapshot(zxid, &nodes).0)
         }
@@ -126,14 +125,13 @@ pub async fn restore(
     // Before the copy, which may take long, and again after it.
     assign(client, name, &source, topic_id).await?;
     let mut copies = Vec::new();
-    let assigned = match copy_all(bucket, &source, topic_id, wanted, &mut copies).await {
+    let assigned = match copy_all(bucket, &image, &source, topic_id, wanted, &mut copies).await {
         Ok(()) => assign(client, name, &source, topic_id).await,
         Err(error) => Err(error),
     };
     if assigned.is_err() {
         // No znode names these objects. What is left shows in "ottla bucket verify".
-        let listed = bucket.list(&topic_prefix(topic_id)).await.unwrap_or_default();
-        let _ = bucket.delete_all(&listed.into_iter().map(|it| it.key).collect::<Vec<_>>()).await;
+        let _ = bucket.delete_below(&topic_prefix(topic_id)).await;
     }
     let assignment = assigned?;
     client.ensure(RemoteLog::PARENT).await?;
@@ -214,6 +212,7 @@ async fn assign(
 
 async fn copy_all(
     bucket: &Arc<Bucket>,
+    image: &MetadataImage,
     source: &Source,
     topic_id: TopicId,
     wanted: &TopicRestore,
@@ -224,76 +223,18 @@ async fn copy_all(
     let (pieces, promises) = (tails::by_partition(&all_tails), tails::promises(&all_tails));
     for partition in (0_i32..).take(source.partitions) {
         let from = PartitionKey { topic_id: source.id, partition };
-        let found =
-            assemble(bucket, from, pieces.get(&from).map_or(&[][..], Vec::as_slice)).await?;
-        if let Some(damage) = found.damage.first() {
-            return refused(damage.clone());
-        }
-        let to = PartitionKey { topic_id, partition };
-        let mut writer = ManifestWriter::new(bucket.clone(), to, fastrand::u64(..));
-        let mut copy = Manifest::empty(to, found.manifest.start_offset);
-        let (mut until, mut is_compacted) = (found.manifest.end_offset, false);
-        while copy.end_offset < until {
-            let mut piece = PieceBuilder::new(copy.end_offset);
-            while piece.end_offset() < until && piece.bytes() < wanted.object_bytes {
-                let chunk =
-                    reader.read(&found.manifest, RemoteRead::at(piece.end_offset())).await?;
-                is_compacted |= has_gap(&chunk, piece.end_offset());
-                let is_late = |time: i64| wanted.until_ms.is_some_and(|until| time > until);
-                let mut all = batches(chunk.batches.clone()).flatten();
-                if let Some(late) = all.find(|batch| is_late(batch.header.max_timestamp)) {
-                    until = late.header.base_offset.max(piece.end_offset());
-                }
-                piece.add(chunk, until)?;
-            }
-            writer.append(&mut copy, piece, wall_time_ms()).await?;
-        }
-        copy.abort_unended();
-        copy.leader_epoch = copy.epochs.last().map_or(0, |last| last.epoch + 1);
-        writer.stay_above(copy.leader_epoch, None);
-        let name = writer.write(&mut copy).await?;
-        let mut outcome = outcome(&wanted.name, &copy);
-        if until < found.manifest.end_offset {
-            // The later records are not wanted. But compaction may have removed values that they
-            // replaced, and some of them may have earlier timestamps.
-            if !is_compacted {
-                let earliest = earliest_time(&reader, &found.manifest, until).await.ok().flatten();
-                let before = earliest.map(|earliest| earliest.saturating_sub(1));
-                outcome.complete_at_ms = wanted.until_ms.min(before);
-            }
-        } else {
-            outcome = outcome.with_losses(&found, promises.get(&from));
-        }
-        copies.push((copy.pointer(&name), outcome));
+        let pointer = image.remote.log(source.id, partition);
+        let copy = PartitionCopy {
+            bucket,
+            reader: &reader,
+            wanted,
+            from,
+            to: PartitionKey { topic_id, partition },
+            start_offset: pointer.map_or(0, |pointer| pointer.start_offset),
+            pieces: pieces.get(&from).map_or(&[], Vec::as_slice),
+            promise: promises.get(&from),
+        };
+        copies.push(copy.run().await?);
     }
     Ok(())
-}
-
-/// Whether compaction has removed records from what was read at `offset`.
-fn has_gap(chunk: &Chunk, offset: i64) -> bool {
-    chunk.batches.is_empty() || last_gap_end(chunk.batches.clone(), offset).is_some()
-}
-
-/// The smallest timestamp of the records from `offset` on. `None` if compaction has removed some.
-async fn earliest_time(
-    reader: &RemoteReader,
-    manifest: &Manifest,
-    mut offset: i64,
-) -> Result<Option<i64>, BucketError> {
-    let mut earliest = i64::MAX;
-    while offset < manifest.end_offset {
-        let chunk = reader.read(manifest, RemoteRead::at(offset)).await?;
-        if has_gap(&chunk, offset) {
-            return Ok(None);
-        }
-        let unreadable = |error| BucketError::Refused(format!("after offset {offset}: {error}"));
-        for batch in batches(chunk.batches).flatten().filter(|batch| !batch.header.is_control()) {
-            for record in batch.record_buffer(RecordLimits::default()).map_err(unreadable)?.views()
-            {
-                earliest = earliest.min(record.map_err(unreadable)?.timestamp);
-            }
-        }
-        offset = chunk.next_offset;
-    }
-    Ok(Some(earliest))
 }

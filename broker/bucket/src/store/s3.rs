@@ -1,37 +1,26 @@
-//! S3 and what is compatible with it. `object_store` signs and retries; our HTTP client sends.
+//! S3 and what is compatible with it. `object_store` signs, and [`transport`] sends.
 //!
 //! A builder of that crate that lacks keys asks the cloud's metadata address. So each source of
 //! credentials is checked for completeness here, and only `instance` leaves the builder without.
 //! One that lacks an endpoint asks Amazon, which likewise happens only if the operator says so.
 
+mod transport;
+
 use std::ops::Range;
-use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::TryStreamExt as _;
-use http_body_util::BodyExt as _;
-use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key};
-use object_store::client::{
-    HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
-};
+use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key, Checksum};
+use object_store::list::{PaginatedListOptions, PaginatedListStore as _};
 use object_store::path::Path;
-use object_store::{ClientOptions, GetOptions, ObjectStore as _, ObjectStoreExt as _, RetryConfig};
-use ottla_common::http_client::HttpClient;
+use object_store::{GetOptions, ObjectStore as _, ObjectStoreExt as _, RetryConfig};
 use ottla_common::tasks;
 use ottla_common::tls::{ConnectorOptions, Store};
-use ottla_metadata::config::broker::{CredentialSource, S3Config};
-use parking_lot::Mutex;
+use ottla_metadata::config::broker::{CredentialSource, S3Config, ServerSideEncryption};
 
-use super::{Call, Listed, ObjectStore};
+use self::transport::{Connector, Setback, element};
+use super::{Call, Listed, ListedPage, ObjectStore};
 use crate::error::BucketError;
-use crate::limits::{BLOCK_BYTES, DOWNLOADS_MAX};
-
-/// Above the largest object.
-const BODY_BYTES_MAX: usize = 1 << 30;
-/// A request without a large body that takes longer is sent again.
-const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
-/// A slower upload is sent again.
-const UPLOAD_BYTES_PER_SECOND_MIN: u64 = 512 << 10;
+use crate::limits::BLOCK_BYTES;
 
 pub(super) struct S3Store {
     client: AmazonS3,
@@ -43,25 +32,42 @@ impl S3Store {
     pub(super) fn new(name: &str, prefix: &str, config: &S3Config) -> Result<Self, BucketError> {
         let trust_store = config.trust_store.as_ref().map(Store::file);
         let tls = ConnectorOptions { trust_store, ..ConnectorOptions::default() };
-        let retry_timeout = Duration::from_secs(25);
+        let refused = |error: object_store::Error| BucketError::Refused(error.to_string());
         let mut builder = AmazonS3Builder::new()
             .with_bucket_name(name)
             .with_region(&config.region)
-            .with_retry(RetryConfig { max_retries: 3, retry_timeout, ..RetryConfig::default() })
+            .with_retry(RetryConfig { max_retries: 0, ..RetryConfig::default() })
+            // Object Lock demands a checksum. The signature needs this one anyway.
+            .with_checksum_algorithm(Checksum::SHA256)
             .with_disable_bulk_delete(true)
             .with_http_connector(Connector(tls));
         builder = match config.endpoint.as_deref() {
             // Amazon's certificates do not cover a name with dots.
-            Some(S3Config::AMAZON) => {
-                builder.with_virtual_hosted_style_request(!name.contains('.'))
-            }
+            Some(S3Config::AMAZON) => builder.with_virtual_hosted_style_request(
+                config.is_virtual_hosted.unwrap_or(!name.contains('.')),
+            ),
+            Some(endpoint) if config.is_virtual_hosted == Some(true) => builder
+                .with_endpoint(virtual_host(endpoint, name))
+                .with_virtual_hosted_style_request(true)
+                .with_allow_http(true),
             Some(endpoint) => builder.with_endpoint(endpoint).with_allow_http(true),
             None => return Err(BucketError::Refused("set bucket.s3.endpoint".to_owned())),
         };
+        if let Some(encryption) = config.encryption {
+            let algorithm = match encryption {
+                ServerSideEncryption::S3 => "AES256",
+                ServerSideEncryption::Kms => "aws:kms",
+            };
+            let key = "aws_server_side_encryption".parse().map_err(refused)?;
+            builder = builder.with_config(key, algorithm);
+        }
+        if let Some(id) = &config.kms_key_id {
+            builder = builder.with_sse_kms_encryption(id);
+        }
         for (key, value) in credentials(config, &|name| std::env::var(name).ok())? {
             builder = builder.with_config(key, value);
         }
-        let client = builder.build().map_err(|error| BucketError::Refused(error.to_string()))?;
+        let client = builder.build().map_err(refused)?;
         let prefix = if prefix.is_empty() { String::new() } else { format!("{prefix}/") };
         Ok(Self { client, prefix })
     }
@@ -70,6 +76,10 @@ impl S3Store {
         let path = Path::parse(format!("{}{key}", self.prefix));
         path.map_err(|error| BucketError::Refused(format!("invalid name in the bucket: {error}")))
     }
+}
+
+fn virtual_host(endpoint: &str, bucket: &str) -> String {
+    endpoint.trim_end_matches('/').replacen("://", &format!("://{bucket}."), 1)
 }
 
 /// The builder's settings for the one source of credentials that the operator has chosen.
@@ -127,12 +137,19 @@ fn credentials(
     Ok(settings)
 }
 
+/// Shortens what a server has said.
+fn one_line(text: &str) -> String {
+    text.split_whitespace().collect::<Vec<_>>().join(" ").chars().take(500).collect()
+}
+
 fn explain(key: &str, error: &object_store::Error) -> BucketError {
+    if let Some(setback) = Setback::behind(error) {
+        return BucketError::Transient(one_line(&setback.to_string()));
+    }
     let text = error.to_string();
-    let element = |name: &str| Some(text.split_once(&format!("<{name}>"))?.1.split_once('<')?.0);
     // The rest of an answer may repeat the session token.
     let request = text.split('<').next().unwrap_or_default();
-    let code = element("Code").unwrap_or_default();
+    let code = element(&text, "Code").unwrap_or_default();
     let cause = match code {
         // A mere 404 may come from a proxy that has lost its server.
         "NoSuchKey" => return BucketError::Missing(key.to_owned()),
@@ -140,7 +157,10 @@ fn explain(key: &str, error: &object_store::Error) -> BucketError {
         "NoSuchBucket" => "the bucket does not exist: create it, or correct bucket.url",
         "InvalidAccessKeyId" => "the server does not know the access key (bucket.s3.credentials)",
         "SignatureDoesNotMatch" => "the secret key is wrong (bucket.s3.credentials)",
-        "AccessDenied" => "access is denied: the key must get, put, list and delete objects",
+        "AccessDenied" => {
+            "access is denied: the key or role must get, put, list and delete objects, and the \
+             bucket's policy may demand bucket.s3.encryption"
+        }
         "RequestTimeTooSkewed" => "this machine's clock differs too much from the server's",
         "AuthorizationHeaderMalformed" => "the bucket is in another region (bucket.s3.region)",
         "" if matches!(error, object_store::Error::NotFound { .. }) => {
@@ -148,9 +168,8 @@ fn explain(key: &str, error: &object_store::Error) -> BucketError {
             return BucketError::Unavailable(cause.to_owned());
         }
         _ => {
-            let all = format!("{request} {code} {}", element("Message").unwrap_or_default());
-            let words: Vec<&str> = all.split_whitespace().collect();
-            return BucketError::Unavailable(words.join(" ").chars().take(500).collect());
+            let message = element(&text, "Message").unwrap_or_default();
+            return BucketError::Unavailable(one_line(&format!("{request} {code} {message}")));
         }
     };
     BucketError::Unavailable(format!("{cause} ({code})"))
@@ -179,14 +198,19 @@ impl ObjectStore for S3Store {
         })
     }
 
-    fn list<'a>(&'a self, prefix: &'a str) -> Call<'a, Vec<Listed>> {
+    fn list<'a>(&'a self, prefix: &'a str, token: Option<&'a str>) -> Call<'a, ListedPage> {
         Box::pin(async move {
-            let (mut objects, mut found) = (self.client.list(Some(&self.path(prefix)?)), vec![]);
-            while let Some(it) = objects.try_next().await.map_err(|e| explain(prefix, &e))? {
-                let key = it.location.as_ref().strip_prefix(&self.prefix);
-                found.extend(key.map(|key| Listed { key: key.to_owned(), bytes: it.size }));
-            }
-            Ok(found)
+            let page_token = token.map(str::to_owned);
+            let options = PaginatedListOptions { page_token, ..PaginatedListOptions::default() };
+            let full = format!("{}{prefix}", self.prefix);
+            let page = self.client.list_paginated(Some(&full), options).await;
+            let page = page.map_err(|error| explain(prefix, &error))?;
+            let objects = page.result.objects.iter().filter_map(|object| {
+                let key = object.location.as_ref().strip_prefix(&self.prefix)?.to_owned();
+                Some(Listed { key, bytes: object.size })
+            });
+            let next = page.page_token.filter(|token| !token.is_empty());
+            Ok(ListedPage { objects: objects.collect(), next })
         })
     }
 
@@ -200,50 +224,6 @@ impl ObjectStore for S3Store {
     }
 }
 
-#[derive(Debug)]
-struct Connector(ConnectorOptions);
-
-impl HttpConnector for Connector {
-    fn connect(&self, _: &ClientOptions) -> object_store::Result<object_store::client::HttpClient> {
-        let pool = Pool { tls: self.0.clone(), idle: Mutex::default() };
-        Ok(object_store::client::HttpClient::new(pool))
-    }
-}
-
-/// Each client keeps one connection.
-#[derive(Debug)]
-struct Pool {
-    tls: ConnectorOptions,
-    idle: Mutex<Vec<HttpClient>>,
-}
-
-#[async_trait::async_trait]
-impl HttpService for Pool {
-    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let (head, body) = request.into_parts();
-        let body = body.collect().await?.to_bytes();
-        let headers = head.headers.iter().filter(|(name, _)| *name != hyper::header::HOST);
-        let headers: Vec<(&str, &str)> =
-            headers.map(|(name, value)| (name.as_str(), value.to_str().unwrap_or(""))).collect();
-        let idle = self.idle.lock().pop();
-        let client = idle.unwrap_or_else(|| HttpClient::new(self.tls.clone(), BODY_BYTES_MAX));
-        let sending_time = Duration::from_secs(body.len() as u64 / UPLOAD_BYTES_PER_SECOND_MIN);
-        let url = head.uri.to_string();
-        let sending = client.send(head.method.clone(), &url, &headers, body);
-        let answer = tokio::time::timeout(ATTEMPT_TIMEOUT + sending_time, sending).await;
-        let answer = answer.map_err(|elapsed| HttpError::new(HttpErrorKind::Timeout, elapsed))?;
-        // All our requests may be repeated, and this kind of error always is.
-        let answer = answer.map_err(|error| HttpError::new_boxed(HttpErrorKind::Request, error))?;
-        let mut idle = self.idle.lock();
-        if idle.len() < DOWNLOADS_MAX {
-            idle.push(client);
-        }
-        let mut response = HttpResponse::new(answer.body.into());
-        (*response.status_mut(), *response.headers_mut()) = (answer.status, answer.headers);
-        Ok(response)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use ottla_metadata::config::BrokerConfig;
@@ -253,14 +233,7 @@ mod tests {
     use super::*;
 
     fn config(credentials: Option<CredentialSource>, endpoint: &str) -> S3Config {
-        S3Config {
-            credentials,
-            access_key_id: None,
-            secret_access_key: None,
-            endpoint: Some(endpoint.to_owned()),
-            region: String::new(),
-            trust_store: None,
-        }
+        S3Config { credentials, endpoint: Some(endpoint.to_owned()), ..S3Config::default() }
     }
 
     #[test]
@@ -275,8 +248,8 @@ mod tests {
         }
     }
 
-    /// Lists the bucket of a server on this machine, with one more setting.
-    async fn list(endpoint: &str, key: &str, value: &str) -> BucketError {
+    /// Uploads to a server on this machine, with more settings.
+    async fn put(endpoint: &str, more: &[(&str, &str)]) -> BucketError {
         let settings = [
             ("node.id", "1"),
             ("log.dirs", "/data"),
@@ -285,30 +258,64 @@ mod tests {
             ("bucket.s3.credentials", "static"),
             ("bucket.s3.access.key.id", "id"),
             ("bucket.s3.secret.access.key", "secret"),
-            (key, value),
         ];
+        let settings = settings.iter().chain(more).copied();
         let config = BrokerConfig::from_properties(settings).unwrap().bucket.s3;
-        S3Store::new("records", "", &config).unwrap().list("a").await.unwrap_err()
+        S3Store::new("records", "", &config).unwrap().put("a", Bytes::new()).await.unwrap_err()
+    }
+
+    /// The head of an upload, and what becomes of this answer.
+    async fn exchange(more: &[(&str, &str)], status: u16, code: &str) -> (String, BucketError) {
+        let server = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let endpoint = format!("http://{}", server.local_addr().unwrap());
+        let refuse = async {
+            let mut stream = BufReader::new(server.accept().await.unwrap().0);
+            let mut head = String::new();
+            while stream.read_line(&mut head).await.unwrap() > 2 {}
+            let answer = format!("HTTP/1.1 {status} No\r\n\r\n<Code>{code}</Code>");
+            stream.write_all(answer.as_bytes()).await.unwrap();
+            head
+        };
+        tokio::join!(refuse, put(&endpoint, more))
     }
 
     #[tokio::test]
     async fn requests_are_signed_for_the_region_and_need_the_trust_store() {
-        let server = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = server.local_addr().unwrap();
-        let refuse = async {
-            let (mut stream, mut head) =
-                (BufReader::new(server.accept().await.unwrap().0), String::new());
-            while stream.read_line(&mut head).await.unwrap() > 2 {}
-            stream.write_all(b"HTTP/1.1 403 Forbidden\r\nContent-Length: 0\r\n\r\n").await.unwrap();
-            head
-        };
-        let plain = format!("http://{address}");
-        let (head, _) = tokio::join!(refuse, list(&plain, "bucket.s3.region", "moon-1"));
+        let (head, _) = exchange(&[("bucket.s3.region", "moon-1")], 403, "").await;
         assert!(head.contains("/moon-1/s3/aws4_request"), "{head}");
 
-        let key = "bucket.s3.truststore.location";
-        let error = list(&format!("https://{address}"), key, "/nowhere/ca.pem").await.to_string();
-        assert!(error.contains("/nowhere/ca.pem"), "{error}");
+        let server = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let endpoint = format!("https://{}", server.local_addr().unwrap());
+        let error = put(&endpoint, &[("bucket.s3.truststore.location", "/nowhere/ca.pem")]).await;
+        assert!(error.to_string().contains("/nowhere/ca.pem"), "{error}");
+    }
+
+    #[tokio::test]
+    async fn an_upload_has_a_checksum_and_its_encryption_and_asks_for_no_json() {
+        let (head, _) = exchange(&[("bucket.s3.addressing", "path")], 403, "").await;
+        assert!(head.starts_with("PUT /records/a ") && head.contains("x-amz-checksum-"), "{head}");
+        assert!(!head.contains("json") && !head.contains("encryption"), "{head}");
+        let (head, _) = exchange(&[("bucket.s3.encryption", "sse-s3")], 403, "").await;
+        assert!(head.contains("x-amz-server-side-encryption: AES256"), "{head}");
+        let kms = [("bucket.s3.encryption", "sse-kms"), ("bucket.s3.kms.key.id", "alias/a")];
+        let (head, _) = exchange(&kms, 403, "").await;
+        assert!(head.contains(": aws:kms") && head.contains("kms-key-id: alias/a"), "{head}");
+        assert_eq!(virtual_host("https://a.example:1/", "b"), "https://b.a.example:1");
+    }
+
+    #[tokio::test]
+    async fn only_an_answer_that_may_pass_is_worth_another_attempt() {
+        for (status, code, passes) in [
+            (503, "SlowDown", true),
+            (429, "", true),
+            (400, "RequestTimeout", true),
+            (403, "AccessDenied", false),
+            (501, "NotImplemented", false),
+        ] {
+            let (_, error) = exchange(&[], status, code).await;
+            assert_eq!(matches!(error, BucketError::Transient(_)), passes, "{error}");
+            assert!(error.to_string().contains(code), "{error}");
+        }
     }
 
     #[test]

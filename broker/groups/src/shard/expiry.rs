@@ -5,6 +5,7 @@
 //! that result. This code only adds tombstones; the state changes when they are replayed.
 
 use ottla_diagnostics::report::GroupChange;
+use ottla_metadata::config::restored;
 use ottla_metadata::image::MetadataImage;
 
 use super::decisions::{carry_out, write};
@@ -71,7 +72,9 @@ impl GroupShard {
         };
         let Some(since) = since else { return false };
         let now_ms = turn.now().wall_time_ms;
-        let retention_ms = self.settings.offsets_retention_ms;
+        let image = turn.image().clone();
+        let least_ms = restored::offsets_retention_ms(image.remote.restored_settings.as_deref());
+        let retention_ms = self.settings.offsets_retention_ms.max(least_ms);
         let is_expired = |offset: &CommittedOffset| match (offset.expires_at_ms, &since) {
             (Some(at_ms), _) => now_ms >= at_ms,
             (None, RetainedSince::Commit) => now_ms - offset.committed_at_ms >= retention_ms,
@@ -79,7 +82,6 @@ impl GroupShard {
                 now_ms - offset.committed_at_ms.max(*at_ms) >= retention_ms
             }
         };
-        let image = turn.image().clone();
         let mut are_all_expired = true;
         for (topic, partitions) in topics {
             // Nobody may be able to consume a topic, and so to commit, while its znodes are wrong.

@@ -36,7 +36,7 @@ mod variables;
 
 pub use access::AccessConfig;
 pub use authorization::AuthorizationConfig;
-pub use bucket::{BucketConfig, CredentialSource, S3Config};
+pub use bucket::{BucketConfig, CredentialSource, S3Config, ServerSideEncryption};
 pub use groups::{ConsumerGroupsConfig, GroupsConfig, StreamsGroupsConfig};
 pub use kerberos::KerberosConfig;
 pub use membership::MembershipConfig;

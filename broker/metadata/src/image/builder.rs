@@ -11,8 +11,8 @@ use ottla_common::cluster_tree::{
     AdoptionPhase, BrokerRegistration, BucketOwner, ClusterId, ConfigKind, ConfigOverrides,
     ControllerEpoch, ControllerRegistration, DelegationToken, DeletedTopic, DiskReport,
     FinalizedFeatures, InterBrokerSecret, InvalidValue, LogReport, PartitionState, ProducerIdBlock,
-    ProducerIdRange, QuotaEntity, RESTORED_PATH, ResourceAcls, RestoredTopic, TopicAssignment,
-    TrashedTopic, TreeHistory, TreePath,
+    ProducerIdRange, QuotaEntity, RESTORED_PATH, ResourceAcls, RestoredSettings, RestoredTopic,
+    TopicAssignment, TrashedTopic, TreeHistory, TreePath,
 };
 use ottla_common::coordination::protocol::{Change, ChangeKind, SnapshotNode, Stat};
 use ottla_common::types::{BrokerId, TopicId, Zxid};
@@ -99,6 +99,11 @@ impl ImageBuilder {
             self.configured_brokers.insert(name);
             self.delta.broker_configs = true;
         }
+    }
+
+    fn set_restored(&mut self, settings: Option<RestoredSettings>) {
+        self.image.remote.restored_settings = settings.map(Arc::new);
+        self.delta.broker_configs = true;
     }
 
     fn try_set(&mut self, path: TreePath, data: &[u8], stat: &Stat) -> Result<(), InvalidValue> {
@@ -188,6 +193,7 @@ impl ImageBuilder {
                 self.note_flaw(&TreePath::Restored, RESTORED_PATH, Some(what.to_owned()));
             }
             TreePath::BucketOwner => self.image.remote.owner = Some(BucketOwner::decode(data)?),
+            TreePath::RestoredSettings => self.set_restored(Some(RestoredSettings::decode(data)?)),
             TreePath::RemoteLog(id, partition) => {
                 self.delta.remote_logs.insert((id, partition));
                 self.image.remote.set_log(id, partition, data, stat.version)?;
@@ -446,6 +452,7 @@ impl ImageBuilder {
                 self.delta.deleted_topics.insert(id);
             }
             Some(TreePath::BucketOwner) => self.image.remote.owner = None,
+            Some(TreePath::RestoredSettings) => self.set_restored(None),
             Some(TreePath::RemoteLog(id, partition)) => {
                 self.image.remote.logs.remove(&(id, partition));
                 self.delta.remote_logs.insert((id, partition));

@@ -36,6 +36,7 @@ impl Scope {
             | TreePath::Config { kind: ConfigKind::Topics, name } => Self::Topic(name.clone()),
             TreePath::Config { kind: ConfigKind::Brokers, .. }
             | TreePath::Restored
+            | TreePath::RestoredSettings
             | TreePath::Adoption => Self::AllTopics,
             _ => Self::NoTopic,
         }

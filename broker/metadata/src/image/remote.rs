@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
-use ottla_common::cluster_tree::{BucketOwner, InvalidValue, RemoteLog};
+use ottla_common::cluster_tree::{BucketOwner, InvalidValue, RemoteLog, RestoredSettings};
 use ottla_common::types::{BrokerId, TopicId};
 
 #[derive(Clone, Debug, Default)]
 pub struct RemoteImage {
     pub owner: Option<BucketOwner>,
+    pub restored_settings: Option<Arc<RestoredSettings>>,
     pub logs: OrdMap<(TopicId, i32), PointerNode>,
     /// The topics whose objects are to be deleted.
     pub purged: OrdSet<TopicId>,

@@ -101,6 +101,10 @@ impl Partition {
         self.committed.may_be_lost.store(is_allowed, Ordering::Relaxed);
     }
 
+    pub(crate) fn allows_loss(&self) -> bool {
+        self.committed.may_be_lost.load(Ordering::Relaxed)
+    }
+
     /// Refuses to truncate committed records, unless an unclean election has given them up since,
     /// or the topic's config permits the loss.
     pub(super) fn check_cut(&self, offset: i64, leader_epoch: i32) -> Result<(), FollowError> {

@@ -96,6 +96,11 @@ impl Partition {
         *self.tier.manifest.lock() = Some(committed.clone());
     }
 
+    /// Where the last manifest starts that this replica has seen; 0 without one.
+    pub(crate) fn manifest_start(&self) -> i64 {
+        self.tier.manifest.lock().as_ref().map_or(0, |known| known.manifest.start_offset)
+    }
+
     /// Where the partition starts if its log starts at `local_start`; see [`rules::log_start`].
     pub(super) fn start_with(&self, log: &Log, local_start: i64) -> Option<i64> {
         let pointer = self.pointer();
@@ -195,6 +200,20 @@ impl Partition {
     pub(crate) fn flush_committed(&self) -> bool {
         let offsets = self.log().offsets();
         let is_behind = offsets.flushed < offsets.high_watermark;
+        if is_behind {
+            self.request_flush();
+        }
+        is_behind
+    }
+
+    /// Asks for a flush if a record that this replica took as a leader waits for one.
+    pub(crate) fn flush_appended(&self) -> bool {
+        let log = self.log();
+        let offsets = log.offsets();
+        let works = !self.is_stalled() && log.dir().offline_reason().is_none();
+        let resigned_at = self.resigned().map_or(0, |resigned| resigned.high_watermark);
+        let end = if self.is_leader() { offsets.end } else { resigned_at.min(offsets.end) };
+        let is_behind = works && offsets.flushed < end;
         if is_behind {
             self.request_flush();
         }

@@ -141,6 +141,10 @@ impl Log {
         self.segments.active().base_offset()
     }
 
+    pub(crate) fn has_segment_at(&self, offset: i64) -> bool {
+        self.segments.load().binary_search_by_key(&offset, |segment| segment.base_offset()).is_ok()
+    }
+
     pub fn leader_epochs(&self) -> Vec<EpochEntry> {
         self.epochs.epochs().entries().to_vec()
     }

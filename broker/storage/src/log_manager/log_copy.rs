@@ -30,6 +30,10 @@ impl Log {
         }
         self.truncate_to_common(source)?;
         let offset = self.log_end_offset();
+        // The source evicts whole segments, and the copy takes its start in the end.
+        if source.has_segment_at(offset) {
+            self.close_segment_of(1, now_ms)?;
+        }
         let read = source.read(LogReadRequest {
             offset,
             max_bytes,

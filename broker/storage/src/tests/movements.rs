@@ -247,11 +247,12 @@ fn an_eviction_during_a_move_does_not_start_the_copy_inside_of_a_segment() {
     let log = moved.log();
     log.set_high_watermark(15);
     moved.copy_all();
-    let limits = RetentionLimits { max_age_ms: None, max_bytes: Some(0) };
+    let limits = RetentionLimits { max_age_ms: None, max_bytes: Some(0), is_local: true };
     assert_eq!(log.evict(limits, 15, NOW_MS).unwrap(), 1);
     append(&log, plain(3, NOW_MS)).unwrap();
     log.set_high_watermark(18);
     moved.copy_all();
     assert!(moved.future().is_evicted());
     assert_eq!(offsets_of(&moved.future()), Vec::from_iter(0..18));
+    assert!(moved.future().has_segment_at(log.log_start_offset()));
 }

@@ -29,9 +29,11 @@ pub(crate) async fn prepare(
         if let Some(damage) = cluster::preview(&bucket, &options).await?.damage.first() {
             bail!("{damage}. \"ottla bucket restore --bucket {url} --dry-run\" shows all damage");
         }
-        restored = Some(cluster::restore(&bucket, &client, &options).await?);
+        restored
+            .insert(cluster::restore(&bucket, &client, &options).await?)
+            .compare_settings(config);
     } else if cluster_id(&client).await?.is_none() {
-        let used = owners::clusters(&*store).await.with_context(|| format!("cannot use {url}"))?;
+        let used = owners::clusters(&store).await.with_context(|| format!("cannot use {url}"))?;
         ensure!(
             used.is_empty(),
             "{url} holds a cluster, and {} holds none: add --restore to bring it back, or choose \

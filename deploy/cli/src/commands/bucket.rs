@@ -11,11 +11,13 @@ use std::time::Duration;
 use anyhow::{Context as _, bail, ensure};
 use clap::{Args, Subcommand};
 use ottla_bucket::bucket::Bucket;
+use ottla_bucket::replace::replace;
 use ottla_bucket::restore::cluster::{self, RestoreOptions};
 use ottla_bucket::restore::find_cluster;
 use ottla_bucket::restore::topic::{self, TopicRestore};
 use ottla_bucket::{owners, store, verify};
 use ottla_cli_records::waiting::announced;
+use ottla_common::cluster_tree::RestoredSettings;
 use ottla_common::coordination::client::Client;
 use ottla_metadata::config::broker::BrokerConfig;
 use serde_json::json;
@@ -71,6 +73,19 @@ pub(crate) enum BucketCommand {
         /// End each partition before its first batch with a later timestamp.
         #[arg(long, value_name = "TIME", value_parser = ottla_cli_records::flag_values::time)]
         until: Option<i64>,
+        /// Leave out the records whose objects are missing or damaged.
+        #[arg(long)]
+        allow_loss: bool,
+    },
+    /// After a restore, let the brokers' own retention settings apply, which may delete records.
+    ConfirmSettings(Access),
+    /// Put an empty bucket in the place of the running cluster's lost one, and upload all again.
+    Replace {
+        #[command(flatten)]
+        access: Access,
+        /// Give up the records of tiered topics that only the lost bucket had.
+        #[arg(long)]
+        allow_loss: bool,
     },
 }
 
@@ -119,10 +134,14 @@ async fn connect(config: &BrokerConfig) -> anyhow::Result<Client> {
     }
 }
 
+async fn own_id(client: &Client) -> anyhow::Result<String> {
+    let id = topic::cluster_id(client).await?;
+    id.with_context(|| format!("{} has no cluster", client.addresses()))
+}
+
 /// The bucket of the cluster that these coordinators have.
 async fn own_bucket(config: &BrokerConfig, client: &Client) -> anyhow::Result<Arc<Bucket>> {
-    let id = topic::cluster_id(client).await?;
-    let id = id.with_context(|| format!("{} has no cluster", client.addresses()))?;
+    let id = own_id(client).await?;
     Ok(find_cluster(store::open(&config.bucket)?, Some(&id)).await?)
 }
 
@@ -154,13 +173,14 @@ pub(crate) async fn run(global: &GlobalArguments, command: BucketCommand) -> any
             let bucket = find_cluster(store::open(&config.bucket)?, cluster_id.as_deref()).await?;
             let password = config.bucket.backup_password.as_ref().map(|it| it.expose().to_owned());
             let options = RestoreOptions { password, allow_loss };
-            let restored = if dry_run {
+            let mut restored = if dry_run {
                 cluster::preview(&bucket, &options).await?
             } else {
                 let client = connect(&config).await?;
                 announced(|| "the restore".into(), cluster::restore(&bucket, &client, &options))
                     .await?
             };
+            restored.compare_settings(&config);
             report::restoration(output, &restored, dry_run)?;
             if dry_run || output.json {
                 return Ok(());
@@ -172,20 +192,47 @@ pub(crate) async fn run(global: &GlobalArguments, command: BucketCommand) -> any
             };
             output.line(format!(
                 "\nNow start the brokers{which}. They need empty log directories and the same \
-                 bucket.\nThen run \"ottla bucket verify\": a restore does not look at the objects \
-                 that hold the records."
+                 bucket.\nThen run \"ottla bucket verify --deep\": a restore checks the sizes of \
+                 objects, not their checksums."
             ))
         }
-        BucketCommand::RestoreTopic { topic: source, access, name, until } => {
+        BucketCommand::RestoreTopic { topic: source, access, name, until, allow_loss } => {
             let config = access.config(global)?;
             let client = connect(&config).await?;
             let bucket = own_bucket(&config, &client).await?;
             let name = name.unwrap_or_else(|| source.clone());
             let object_bytes = config.bucket.object_bytes;
-            let wanted = TopicRestore { source, name, until_ms: until, object_bytes };
+            let wanted = TopicRestore { source, name, until_ms: until, object_bytes, allow_loss };
             let copying = topic::restore(&bucket, &client, &wanted);
             report::topic(output, &wanted.name, &announced(|| "the copy".into(), copying).await?)
         }
+        BucketCommand::ConfirmSettings(access) => confirm(output, &access.config(global)?).await,
+        BucketCommand::Replace { access, allow_loss } => {
+            let config = access.config(global)?;
+            let client = connect(&config).await?;
+            let store = store::open(&config.bucket)?;
+            // Without a command's patience, since the settings may be wrong.
+            owners::probe(&Bucket::new(store.clone(), "")).await?;
+            let bucket = Bucket::for_command(store, &own_id(&client).await?);
+            let replacing = replace(&bucket, &client, allow_loss);
+            report::replacement(output, &announced(|| "the bucket".into(), replacing).await?)
+        }
+    }
+}
+
+async fn confirm(output: Output, config: &BrokerConfig) -> anyhow::Result<()> {
+    let client = connect(config).await?;
+    own_id(&client).await?;
+    let was_held = client.exists(RestoredSettings::PATH).await?.is_some();
+    if was_held {
+        client.delete(RestoredSettings::PATH, None).await?;
+    }
+    if output.json {
+        output.value(&json!({ "confirmed": was_held }))
+    } else if was_held {
+        output.line("The brokers' own settings apply from now on.")
+    } else {
+        output.line("There is nothing to confirm: the brokers' own settings apply already.")
     }
 }
 
@@ -193,7 +240,7 @@ async fn check(output: Output, config: &BrokerConfig) -> anyhow::Result<()> {
     let (store, url) = (store::open(&config.bucket)?, config.bucket.url.as_deref().unwrap_or(""));
     let probed = owners::probe(&Bucket::new(store.clone(), "")).await;
     probed.with_context(|| format!("cannot use the bucket {url}"))?;
-    let clusters = owners::clusters(&*store).await?;
+    let clusters = owners::clusters(&store).await?;
     if output.json {
         return output.value(&json!({ "url": url, "clusters": clusters }));
     }

@@ -9,8 +9,10 @@ use super::{Problem, Read};
 use crate::config::typed_values::TypedValues as _;
 
 const URL: &str = "bucket.url";
+const ADDRESSING: &str = "bucket.s3.addressing";
 const CREDENTIALS: &str = "bucket.s3.credentials";
 const ENDPOINT: &str = "bucket.s3.endpoint";
+const KMS_KEY: &str = "bucket.s3.kms.key.id";
 const REGION: &str = "bucket.s3.region";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,7 +34,7 @@ pub struct BucketConfig {
     pub fetch_bytes_per_second_max: u64,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct S3Config {
     pub credentials: Option<CredentialSource>,
     pub access_key_id: Option<String>,
@@ -41,6 +43,16 @@ pub struct S3Config {
     pub endpoint: Option<String>,
     pub region: String,
     pub trust_store: Option<PathBuf>,
+    /// Whether requests name the bucket in the host; `None` leaves that to the endpoint.
+    pub is_virtual_hosted: Option<bool>,
+    pub encryption: Option<ServerSideEncryption>,
+    pub kms_key_id: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ServerSideEncryption {
+    S3,
+    Kms,
 }
 
 impl S3Config {
@@ -79,6 +91,13 @@ impl BucketConfig {
             endpoint: given(ENDPOINT),
             region: read.text(REGION),
             trust_store: given("bucket.s3.truststore.location").map(PathBuf::from),
+            is_virtual_hosted: given(ADDRESSING).map(|style| style == "virtual-hosted"),
+            encryption: match given("bucket.s3.encryption").as_deref() {
+                Some("sse-s3") => Some(ServerSideEncryption::S3),
+                Some("sse-kms") => Some(ServerSideEncryption::Kms),
+                _ => None,
+            },
+            kms_key_id: given(KMS_KEY),
         };
         let config = Self {
             url: given(URL),
@@ -130,7 +149,9 @@ impl BucketConfig {
                 Err(Problem::new(URL, reason))
             }
             Some(_) => Ok(()),
-            None if self.url.is_some() => self.check_address().and(self.check_credentials()),
+            None if self.url.is_some() => {
+                self.check_address().and(self.check_credentials()).and(self.check_requests())
+            }
             None if means_s3 => {
                 let reason = "is not set, so nothing would be backed up: set it, or remove \
                               bucket.s3.endpoint and bucket.s3.credentials";
@@ -160,6 +181,21 @@ impl BucketConfig {
             Some(_) => return Err(Problem::new(REGION, "expected a name such as eu-central-1")),
         };
         Err(Problem::new(ENDPOINT, reason))
+    }
+
+    fn check_requests(&self) -> Result<(), Problem> {
+        let server = self.s3.endpoint.as_deref().and_then(|url| url.split_once("://"));
+        let host = server.and_then(|(_, rest)| rest.split([':', '/']).next());
+        let is_address =
+            host.is_some_and(|host| host.starts_with('[') || host.parse::<Ipv4Addr>().is_ok());
+        if self.s3.is_virtual_hosted == Some(true) && is_address {
+            let reason = "virtual-hosted needs a host name in bucket.s3.endpoint, not an address";
+            return Err(Problem::new(ADDRESSING, reason));
+        }
+        if self.s3.kms_key_id.is_some() && self.s3.encryption != Some(ServerSideEncryption::Kms) {
+            return Err(Problem::new(KMS_KEY, "needs bucket.s3.encryption=sse-kms"));
+        }
+        Ok(())
     }
 
     fn check_credentials(&self) -> Result<(), Problem> {
@@ -214,11 +250,9 @@ mod tests {
             url: given(url),
             s3: S3Config {
                 credentials: endpoint.map(|_| CredentialSource::Environment),
-                access_key_id: None,
-                secret_access_key: None,
                 endpoint: endpoint.and_then(given),
                 region: "us-east-1".to_owned(),
-                trust_store: None,
+                ..S3Config::default()
             },
             backs_up: true,
             backup_interval_ms: 1,
@@ -253,6 +287,22 @@ mod tests {
             assert_eq!(wrong_key(url, Some("http://localhost")), None, "{url}");
         }
         assert_eq!([wrong_key("", None), wrong_key("bucket", None)], [None, None]);
+    }
+
+    #[test]
+    fn a_setting_for_requests_that_cannot_work_is_refused() {
+        for (endpoint, works) in
+            [("http://127.0.0.1:1", false), ("http://[::1]", false), ("https://a.example", true)]
+        {
+            let mut config = config("s3://a", Some(endpoint));
+            config.s3.is_virtual_hosted = Some(true);
+            assert_eq!(config.check().is_ok(), works, "{endpoint}");
+        }
+        let mut config = config("s3://a", Some("amazon"));
+        config.s3.kms_key_id = Some("alias/records".to_owned());
+        assert_eq!(config.check().unwrap_err().key, KMS_KEY);
+        config.s3.encryption = Some(ServerSideEncryption::Kms);
+        assert!(config.check().is_ok());
     }
 
     #[test]

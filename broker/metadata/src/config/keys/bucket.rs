@@ -23,10 +23,16 @@ config_keys! {
         "Longest time before a partition's new records become an object, however few they are.";
     String "bucket.s3.access.key.id" = null, Any, ReadOnly, Works:
         "Access key, for bucket.s3.credentials=static.";
+    String "bucket.s3.addressing" = null, OneOf(&["path", "virtual-hosted"]), ReadOnly, Works:
+        "Where requests name the bucket; by default in the host for amazon, else in the path.";
     String "bucket.s3.credentials" = null, OneOf(CREDENTIALS), ReadOnly, Works:
         "Where the keys for S3 come from. Required for S3; no other source is tried.";
+    String "bucket.s3.encryption" = null, OneOf(&["sse-s3", "sse-kms"]), ReadOnly, Works:
+        "Server-side encryption that each upload asks for; by default the bucket's own applies.";
     String "bucket.s3.endpoint" = null, Any, ReadOnly, Works:
         "Required for S3: amazon, or the URL of a server that is compatible, such as MinIO.";
+    String "bucket.s3.kms.key.id" = null, Any, ReadOnly, Works:
+        "ID, alias or ARN of the key for bucket.s3.encryption=sse-kms; by default the server's.";
     String "bucket.s3.region" = "us-east-1", Any, ReadOnly, Works:
         "Region of the bucket.";
     Password "bucket.s3.secret.access.key" = null, Any, ReadOnly, Works:

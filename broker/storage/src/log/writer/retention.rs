@@ -12,12 +12,15 @@ use crate::log_config::LogConfig;
 use crate::segment::Segment;
 
 /// What the oldest segments are judged by.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct RetentionLimits {
     /// `None`: segments are not deleted by age.
     pub max_age_ms: Option<i64>,
     /// `None`: segments are not deleted by size.
     pub max_bytes: Option<u64>,
+    /// The records stay in the bucket. So a segment is at least as old as its last write, and a
+    /// timestamp in the future does not keep it, and all later ones, on the disk.
+    pub is_local: bool,
 }
 
 impl LogWriter {
@@ -100,7 +103,8 @@ impl LogWriter {
             let is_too_much = |max: &u64| bytes_left > *max && bytes_left - size >= *max;
             let too_much = limits.max_bytes.filter(is_too_much);
             bytes_left -= size;
-            let age_ms = || now_ms.saturating_sub(segment.newest_ms());
+            let written_ms = || if limits.is_local { segment.written_ms() } else { i64::MAX };
+            let age_ms = || now_ms.saturating_sub(segment.newest_ms().min(written_ms()));
             reasons.push(if end <= offsets.start {
                 Reason::BeforeStart { log_start_offset: offsets.start }
             } else if let Some(retention_ms) = limits.max_age_ms.filter(|max| age_ms() > *max) {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ottla_bucket::replace::Replacement;
 use ottla_bucket::restore::RestoredPartition;
 use ottla_bucket::restore::cluster::RestoreReport;
 use ottla_bucket::restore::topic::TopicCopy;
@@ -34,6 +35,9 @@ fn losses(output: Output, partitions: &[RestoredPartition]) -> anyhow::Result<()
     let (mut missing, mut aborted) = (Vec::new(), Vec::new());
     for it in partitions {
         let name = format!("{}-{}", it.topic, it.partition);
+        for gap in &it.gaps {
+            missing.push(format!("{name}: offsets {} to {}", gap.start, gap.end - 1));
+        }
         if it.known_end_offset > it.end_offset {
             let (first, last) = (it.end_offset, it.known_end_offset - 1);
             missing.push(format!("{name}: offsets {first} to at least {last}"));
@@ -72,10 +76,16 @@ pub(crate) fn restoration(
     output.rows(["topic", "partitions", "offsets", "complete_until"], rows)?;
     output.line("\nWhat was written after these times may be missing, also commits of groups.")?;
     losses(output, &report.partitions)?;
-    let title = "Not restored, since they were created after the backup of the metadata:";
+    let title = "Created after the backup of the metadata, so without their names, configs and \
+                 ACLs, and with one replica:";
+    list(output, title, &report.unnamed_topics)?;
+    let title = "Not restored, since they are empty and newer than the backup of the metadata:";
     list(output, title, &report.omitted_partitions)?;
     list(output, "Positions that were beyond the restored records:", &report.lowered_positions)?;
     list(output, "Damage in the bucket:", &report.damage)?;
+    let title = "The lost brokers' settings may differ from the new ones. Nothing is deleted for \
+                 that until\nthe brokers' files agree, or you run \"ottla bucket confirm-settings\":";
+    list(output, title, &report.setting_differences)?;
     if report.omitted_secrets > 0 {
         output.line(format!(
             "\nNot restored without bucket.backup.password: {} of users and their quotas, tokens, \
@@ -100,6 +110,18 @@ pub(super) fn topic(output: Output, name: &str, copy: &TopicCopy) -> anyhow::Res
     output.rows(["partition", "replicas", "start", "end", "complete_until"], rows)?;
     output.line("\nWhat was written after these times may be missing.")?;
     losses(output, all)
+}
+
+pub(super) fn replacement(output: Output, report: &Replacement) -> anyhow::Result<()> {
+    if output.json {
+        return output.value(report);
+    }
+    output.line(
+        "The cluster uses this bucket now, and the brokers that have it as bucket.url upload their \
+         records.\n\"ottla bucket status\" shows when the backup is complete.",
+    )?;
+    let tiered: Vec<String> = report.tiered_topics.iter().cloned().collect();
+    list(output, "These topics lose the records that had left their leaders' disks:", &tiered)
 }
 
 pub(super) fn verification(

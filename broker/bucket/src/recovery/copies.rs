@@ -1,0 +1,216 @@
+//! The copies of a partition's records that its manifest does not name: pieces in tails, and
+//! *loose* objects, whose own manifest was never written, is missing, or has been replaced.
+
+use std::collections::HashSet;
+
+use bytes::Bytes;
+use ottla_protocol::record_batch::{batches, last_gap_end};
+
+use crate::bucket::Bucket;
+use crate::error::BucketError;
+use crate::format;
+use crate::format::manifest::{Extent, Manifest, epoch_at};
+use crate::format::piece::{Chunk, PieceBuilder, PieceIndex, PieceSummary};
+use crate::format::tail::TailEntry;
+use crate::names::Rank;
+use crate::store::Listed;
+use crate::tails::Tail;
+
+/// A name tells where an object begins, not where it ends. So many before an offset are looked at.
+const CANDIDATES_MAX: usize = 8;
+/// Holds the index of most objects.
+const FIRST_BYTES: u64 = 8 << 10;
+
+#[derive(Clone, Debug)]
+pub(super) struct PieceCopy {
+    pub object: String,
+    pub position: u64,
+    pub piece: PieceSummary,
+    pub written_at_ms: i64,
+    writer: Writer,
+    /// Compaction has removed some of its records, perhaps a tombstone for a value before it.
+    is_cleaned: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Writer {
+    Tail { leader_epoch: i32 },
+    Loose { generation: i32 },
+}
+
+impl PieceCopy {
+    pub(super) fn continues(&self, manifest: &Manifest) -> bool {
+        let end = manifest.end_offset;
+        let epoch = epoch_at(&self.piece.epochs, end);
+        let is_safe = !self.is_cleaned || self.piece.base_offset == end;
+        (is_safe || manifest.extents.is_empty())
+            && (epoch.is_none() || epoch >= manifest.epoch_at(end))
+    }
+
+    /// Two records with the same offset and leader epoch are the same, whoever has uploaded them.
+    pub(super) fn replaces(&self, manifest: &Manifest, extent: &Extent) -> bool {
+        let offsets = extent.base_offset..extent.end_offset.min(self.piece.end_offset);
+        let starts = manifest.epochs.iter().chain(&self.piece.epochs).map(|start| start.offset);
+        let agrees = |offset: i64| {
+            let both = epoch_at(&self.piece.epochs, offset).zip(manifest.epoch_at(offset));
+            !offsets.contains(&offset) || both.is_none_or(|(own, other)| own == other)
+        };
+        // An earlier upload may have values whose tombstones the later extents have lost. But the
+        // objects of a missing page are the manifest's own.
+        let is_safe =
+            extent.is_gap() || (!self.is_cleaned && extent.end_offset >= manifest.cleaned_offset);
+        is_safe && starts.chain([offsets.start]).all(agrees)
+    }
+
+    /// As much of `wanted` as it has.
+    pub(super) fn extent_for(self, wanted: &Extent) -> Extent {
+        let PieceSummary { index_bytes, bytes, end_offset, max_timestamp, .. } = self.piece;
+        Extent {
+            object: self.object,
+            position: self.position,
+            index_bytes,
+            bytes,
+            base_offset: wanted.base_offset,
+            end_offset: end_offset.min(wanted.end_offset),
+            max_timestamp: if max_timestamp < 0 { self.written_at_ms } else { max_timestamp },
+        }
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Loose<'a> {
+    base_offset: i64,
+    generation: i32,
+    object: &'a Listed,
+}
+
+/// To be asked for rising offsets.
+pub(super) struct Copies<'a> {
+    bucket: &'a Bucket,
+    known: Vec<PieceCopy>,
+    /// Sorted.
+    unread: Vec<Loose<'a>>,
+}
+
+impl<'a> Copies<'a> {
+    pub(super) fn new(
+        bucket: &'a Bucket,
+        manifest: &Manifest,
+        listed: &'a [Listed],
+        pieces: &[(&Tail, &TailEntry)],
+    ) -> Self {
+        let named: HashSet<&str> = manifest.objects().collect();
+        let loose = |object: &'a Listed| {
+            let is_loose = object.key.ends_with(".log") && !named.contains(object.key.as_str());
+            let Rank { generation, sequence } = Rank::of(&object.key).filter(|_| is_loose)?;
+            Some(Loose { base_offset: sequence.try_into().ok()?, generation, object })
+        };
+        let mut unread: Vec<_> = listed.iter().filter_map(loose).collect();
+        unread.sort_unstable();
+        let whole = pieces.iter().filter(|(tail, TailEntry { position, piece, .. })| {
+            tail.name.directory_bytes + position + piece.index_bytes + piece.bytes <= tail.bytes
+        });
+        let known = whole.map(|(tail, entry)| PieceCopy {
+            object: tail.key.clone(),
+            position: tail.name.directory_bytes + entry.position,
+            piece: entry.piece.clone(),
+            written_at_ms: tail.name.written_at_ms,
+            writer: Writer::Tail { leader_epoch: entry.leader_epoch },
+            is_cleaned: false,
+        });
+        Self { bucket, known: known.collect(), unread }
+    }
+
+    /// Forgets those of earlier writers, whose records an unclean election may have given up.
+    pub(super) fn keep_from(&mut self, epoch_min: i32, generation_min: i32) {
+        self.unread.retain(|loose| loose.generation >= generation_min);
+        self.known.retain(|copy| match copy.writer {
+            Writer::Tail { leader_epoch } => leader_epoch >= epoch_min,
+            Writer::Loose { generation } => generation >= generation_min,
+        });
+    }
+
+    /// Where the first copy behind `offset` begins.
+    pub(super) fn next_start(&self, offset: i64) -> Option<i64> {
+        let known = self.known.iter().map(|copy| copy.piece.base_offset);
+        let all = known.chain(self.unread.iter().map(|loose| loose.base_offset));
+        all.filter(|start| *start > offset).min()
+    }
+
+    /// A copy that has `offset`.
+    pub(super) async fn find(
+        &mut self,
+        offset: i64,
+        fits: &(dyn Fn(&PieceCopy) -> bool + Sync),
+    ) -> Result<Option<PieceCopy>, BucketError> {
+        for candidates in 0.. {
+            self.known.retain(|copy| copy.piece.end_offset > offset);
+            let mut known = self.known.iter();
+            if let Some(copy) = known.find(|copy| copy.piece.base_offset <= offset && fits(copy)) {
+                return Ok(Some(copy.clone()));
+            }
+            let begun = self.unread.partition_point(|loose| loose.base_offset <= offset);
+            if begun == 0 || candidates == CANDIDATES_MAX {
+                break;
+            }
+            let loose = self.unread.remove(begun - 1);
+            match self.read(loose, offset).await {
+                Err(error) if error.is_loss() => {}
+                read => read?,
+            }
+        }
+        Ok(None)
+    }
+
+    /// Learns the pieces of an object, unless it ends before `offset`. That takes all its batches,
+    /// since only they have the leader epochs and the producers.
+    async fn read(&mut self, loose: Loose<'_>, offset: i64) -> Result<(), BucketError> {
+        let Listed { key, bytes } = loose.object;
+        let first = self.bucket.get(key, Some(0..(*bytes).clamp(1, FIRST_BYTES))).await?;
+        if let Ok((PieceIndex { blocks, .. }, index_bytes)) = format::unwrap_first(key, &first)
+            && let Some(last) = blocks.last()
+            && last.end_offset <= offset
+            && index_bytes as u64 + last.position + last.bytes == *bytes
+        {
+            return Ok(());
+        }
+        let mut rest = self.bucket.get(key, Some(0..*bytes)).await?;
+        let mut base_offset = Some(loose.base_offset);
+        while !rest.is_empty() {
+            let position = bytes - rest.len() as u64;
+            let (piece, is_cleaned) = take_piece(key, &mut rest, base_offset.take())?;
+            self.known.push(PieceCopy {
+                object: key.clone(),
+                position,
+                piece,
+                written_at_ms: ottla_common::clock::wall_time_ms(),
+                writer: Writer::Loose { generation: loose.generation },
+                is_cleaned,
+            });
+        }
+        Ok(())
+    }
+}
+
+/// Summarizes the first piece in `rest`, and says whether it lacks records.
+fn take_piece(
+    key: &str,
+    rest: &mut Bytes,
+    base_offset: Option<i64>,
+) -> Result<(PieceSummary, bool), BucketError> {
+    let (index, index_bytes): (PieceIndex, _) = format::unwrap_first(key, rest)?;
+    let bytes: u64 = index.blocks.iter().map(|block| block.bytes).sum();
+    let size = usize::try_from(bytes + index_bytes as u64).ok().filter(|size| *size <= rest.len());
+    let size = size.ok_or_else(|| BucketError::damaged(key, "it is too short"))?;
+    let content = rest.split_to(size).slice(index_bytes..);
+    let first = batches(content.clone()).flatten().next().map(|batch| batch.header.base_offset);
+    let Some((first, last)) = first.zip(index.blocks.last()) else { return Ok(Default::default()) };
+    // An object of copied pieces may begin before the offset in its name.
+    let base_offset = base_offset.unwrap_or(first).min(first);
+    let is_cleaned = last_gap_end(content.clone(), base_offset).is_some();
+    let aborted = index.aborted.iter().map(|each| (each.producer_id, each.first_offset)).collect();
+    let mut piece = PieceBuilder::new(base_offset);
+    let chunk = Chunk { batches: content, next_offset: last.end_offset, aborted };
+    piece.add(chunk, i64::MAX).map_err(|error| BucketError::damaged(key, error))?;
+    Ok((PieceSummary { index_bytes: index_bytes as u64, bytes, ..piece.summary() }, is_cleaned))
+}

@@ -1,0 +1,124 @@
+//! What a replica does between an unclean election and its leadership. Tails may have committed
+//! records that neither its log nor the manifest has, and they would count as given up. So it first
+//! writes a manifest with them, and [`crate::rules::bucket_wins`] then decides as always.
+
+use std::sync::Arc;
+
+use ottla_common::cluster_tree::RemoteLog;
+use tracing::{info, warn};
+
+use super::{Assembled, assemble, gaps};
+use crate::archiver::repair::copy_extents;
+use crate::archiver::writer::ManifestWriter;
+use crate::bucket::Bucket;
+use crate::error::BucketError;
+use crate::format::manifest::{Extent, epoch_at};
+use crate::format::piece::EpochStart;
+use crate::names::{PartitionKey, Rank, TAILS};
+use crate::rules::{self, LocalLog};
+use crate::store::Call;
+use crate::tails::TailPieces;
+
+/// A replica that was elected, and does not lead yet.
+pub struct Elected<'a> {
+    pub key: PartitionKey,
+    pub log: LocalLog,
+    pub epochs: Vec<EpochStart>,
+    pub pointer: Option<&'a RemoteLog>,
+    /// Fails unless the coordinators confirm the election.
+    pub confirm: &'a (dyn Fn() -> Call<'a, ()> + Sync),
+    pub object_bytes: u64,
+}
+
+/// Returns the pointer to commit; `None` if the bucket has no more than the present one names.
+pub async fn salvage(
+    bucket: &Arc<Bucket>,
+    elected: &Elected<'_>,
+    mut pieces: TailPieces<'_>,
+) -> Result<Option<RemoteLog>, BucketError> {
+    let key = elected.key;
+    loop {
+        let mut found = assemble(bucket, key, &pieces).await?;
+        if !elected.takes(&mut found)? {
+            return Ok(None);
+        }
+        let mut writer = elected.writer(bucket, found.newest).await?;
+        // The controller deletes the tails, and a deposed leader its own loose objects.
+        let is_borrowed = |extent: &Extent| {
+            extent.object.starts_with(TAILS) || extent.end_offset > found.stored_end_offset
+        };
+        let mut places: Vec<usize> = (0..found.manifest.extents.len()).collect();
+        places.retain(|place| {
+            let extent = &found.manifest.extents[*place];
+            is_borrowed(extent) && !extent.is_gap()
+        });
+        let manifest = &mut found.manifest;
+        let count = pieces.len();
+        while !places.is_empty() {
+            let damaged =
+                copy_extents(bucket, &mut writer, manifest, &mut places, elected.object_bytes);
+            for object in damaged.await? {
+                warn!(?key, object, "cannot take records from an object that is damaged");
+                pieces.retain(|(tail, _)| tail.key != object);
+            }
+        }
+        if pieces.len() < count {
+            continue;
+        }
+        gaps::fill(bucket, &mut writer, manifest).await?;
+        let name = writer.write(manifest).await?;
+        if !found.lost.is_empty() {
+            warn!(?key, offsets = ?found.lost, "the bucket lacks records");
+        }
+        info!(?key, end_offset = manifest.end_offset, "took the newest records from the backup");
+        return Ok(Some(manifest.pointer(&name)));
+    }
+}
+
+impl Elected<'_> {
+    /// Whether to commit what was found. Fits it to the pointer and the election.
+    fn takes(&self, found: &mut Assembled) -> Result<bool, BucketError> {
+        let Self { log, epochs, pointer, .. } = self;
+        found.advance_start(pointer.map_or(0, |pointer| pointer.start_offset));
+        let manifest = &mut found.manifest;
+        // It is still a manifest from before the election, which the log has yet to agree with.
+        manifest.leader_epoch =
+            manifest.leader_epoch.max(found.last_epoch.min(log.unclean_epoch - 1));
+        let known = pointer.map_or(0..0, |pointer| pointer.start_offset..pointer.end_offset);
+        let has_news = manifest.end_offset > known.end
+            || manifest.start_offset > known.start
+            || manifest.uses_tails();
+        let last_epoch = epoch_at(epochs, log.end - 1).filter(|_| log.start < log.end);
+        // An earlier unclean leader has given those records up, and has taken others.
+        let has_moved_on = last_epoch > Some(manifest.leader_epoch)
+            && rules::agreed_until(manifest, log, epochs) < manifest.end_offset;
+        if !has_news || manifest.end_offset < known.end || has_moved_on {
+            return Ok(false);
+        }
+        let mut lost = found.lost.iter();
+        let only_local = lost.find(|lost| lost.start.max(log.start) < lost.end.min(log.end));
+        match only_local {
+            None => Ok(true),
+            Some(_) if !rules::bucket_wins(&manifest.pointer(""), log, epochs) => Ok(false),
+            Some(lost) => Err(BucketError::Refused(format!(
+                "the bucket has newer records than the log, but lacks the offsets {} to {}, of \
+                 which the log has some. Put the objects back, or copy the bucket's records with \
+                 \"ottla bucket restore-topic --allow-loss\"",
+                lost.start,
+                lost.end - 1
+            ))),
+        }
+    }
+
+    async fn writer(
+        &self,
+        bucket: &Arc<Bucket>,
+        newest: Option<Rank>,
+    ) -> Result<ManifestWriter, BucketError> {
+        let pointed = self.pointer.and_then(|pointer| Rank::of(pointer.manifest.as_ref()?));
+        let highest = newest.max(pointed).unwrap_or_default();
+        let mut writer = ManifestWriter::new(bucket.clone(), self.key, fastrand::u64(..));
+        writer.succeed(highest, self.log.leader_epoch, self.confirm).await?;
+        Ok(writer)
+    }
+}

@@ -1,0 +1,111 @@
+//! Sends the requests of `object_store`, to the store and to the source of credentials. Each is
+//! sent once, and what is worth another attempt fails with a [`Setback`].
+
+use std::error::Error;
+use std::time::Duration;
+
+use http_body_util::BodyExt as _;
+use object_store::ClientOptions;
+use object_store::client::{
+    HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
+};
+use ottla_common::http_client::{HttpAnswer, HttpClient};
+use ottla_common::tls::ConnectorOptions;
+use parking_lot::Mutex;
+
+use crate::limits::REQUESTS_IN_FLIGHT_MAX;
+
+/// Above the largest object.
+const BODY_BYTES_MAX: usize = 1 << 30;
+/// A request fails if no byte moves for so long.
+const SILENCE_MAX: Duration = Duration::from_secs(10);
+/// So much of an upload may wait in the buffers of proxies, where its progress cannot be seen.
+const BUFFERED_BYTES_MAX: u64 = 4 << 20;
+/// The rate at which those buffers are given time to drain.
+const DRAIN_BYTES_PER_SECOND: u64 = 64 << 10;
+
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(super) struct Setback(String);
+
+impl Setback {
+    pub(super) fn behind<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a Self> {
+        std::iter::successors(Some(error), |error| (*error).source())
+            .find_map(|error| error.downcast_ref())
+    }
+}
+
+/// The text of the first XML element with this name.
+pub(super) fn element<'a>(text: &'a str, name: &str) -> Option<&'a str> {
+    Some(text.split_once(&format!("<{name}>"))?.1.split_once('<')?.0)
+}
+
+/// Describes an answer that asks for another attempt.
+fn pushback(answer: &HttpAnswer) -> Option<String> {
+    let status = Some(answer.status).filter(|status| !status.is_success())?;
+    let body = String::from_utf8_lossy(&answer.body);
+    let code = element(&body, "Code").unwrap_or_default();
+    // S3, STS and KMS send these with the status 400 or 409.
+    let has_passing_code = code.contains("Throttl")
+        || ["IDPCommunicationError", "OperationAborted", "RequestTimeout"].contains(&code);
+    let passes = has_passing_code || matches!(status.as_u16(), 408 | 429 | 500 | 502..=504);
+    let message = element(&body, "Message").unwrap_or_default();
+    passes.then(|| format!("answers {status} {code} {message}"))
+}
+
+#[derive(Debug)]
+pub(super) struct Connector(pub ConnectorOptions);
+
+impl HttpConnector for Connector {
+    fn connect(&self, _: &ClientOptions) -> object_store::Result<object_store::client::HttpClient> {
+        let pool = Pool { tls: self.0.clone(), idle: Mutex::default() };
+        Ok(object_store::client::HttpClient::new(pool))
+    }
+}
+
+/// Each client keeps one connection.
+#[derive(Debug)]
+struct Pool {
+    tls: ConnectorOptions,
+    idle: Mutex<Vec<HttpClient>>,
+}
+
+#[async_trait::async_trait]
+impl HttpService for Pool {
+    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let (head, body) = request.into_parts();
+        let body = body.collect().await?.to_bytes();
+        let headers = head.headers.iter().filter(|(name, _)| *name != hyper::header::HOST);
+        let mut headers: Vec<(&str, &str)> =
+            headers.map(|(name, value)| (name.as_str(), value.to_str().unwrap_or(""))).collect();
+        // Each service's own format: Ceph and STS would send JSON in place of XML if asked to.
+        headers.push(("accept", "*/*"));
+        let server = head.uri.authority().map_or("", |authority| authority.as_str());
+        let setback = |what: String| {
+            HttpError::new(HttpErrorKind::Request, Setback(format!("{server} {what}")))
+        };
+
+        let idle = self.idle.lock().pop();
+        let client = idle.unwrap_or_else(|| HttpClient::new(self.tls.clone(), BODY_BYTES_MAX));
+        let buffered = BUFFERED_BYTES_MAX.min(body.len() as u64);
+        let silence = SILENCE_MAX + Duration::from_secs(buffered / DRAIN_BYTES_PER_SECOND);
+        let url = head.uri.to_string();
+        let sending = client.send(head.method.clone(), &url, &headers, body);
+        let Some(answer) = client.activity().unless_stalled(silence, sending).await else {
+            // A firewall that has forgotten this connection has forgotten the other idle ones too.
+            self.idle.lock().clear();
+            return Err(setback(format!("did not answer in {} s", silence.as_secs())));
+        };
+        let answer = answer.map_err(|error| setback(format!("cannot be reached: {error}")))?;
+        let mut idle = self.idle.lock();
+        if idle.len() < REQUESTS_IN_FLIGHT_MAX {
+            idle.push(client);
+        }
+        if let Some(what) = pushback(&answer) {
+            return Err(setback(what));
+        }
+        let mut response = HttpResponse::new(answer.body.into());
+        (*response.status_mut(), *response.headers_mut()) = (answer.status, answer.headers);
+        Ok(response)
+    }
+}

@@ -1,0 +1,170 @@
+//! The settings in a broker's file that decide about its data. They are backed up, since the file
+//! is lost with its machine. After a restore they keep what the new file would delete; see
+//! [`RestoredSettings`].
+
+use std::borrow::Cow;
+
+use ottla_common::cluster_tree::{LostFile, RestoredSettings};
+
+use super::keys::{self, Value};
+use super::{BrokerConfig, BrokerLayers, Overrides, TopicConfig};
+
+const RETENTION: &str = "log.retention.ms";
+const CLEANER: &str = "log.cleaner.enable";
+const OFFSETS: &str = "offsets.retention.minutes";
+const TRASH: &str = "log.trash.retention.ms";
+
+/// With what stands in for a setting that the backup lacks, if it decides about deletions.
+const KEYS: [(&str, Option<&str>); 13] = [
+    ("acks.all.durability", None),
+    ("log.cleaner.delete.retention.ms", None),
+    (CLEANER, None),
+    ("log.cleaner.min.compaction.lag.ms", None),
+    ("log.cleanup.policy", Some("")),
+    ("log.local.retention.bytes", None),
+    ("log.local.retention.ms", None),
+    ("log.retention.bytes", Some("-1")),
+    (RETENTION, Some("-1")),
+    (TRASH, Some("9223372036854775807")),
+    ("min.insync.replicas", None),
+    (OFFSETS, Some("2147483647")),
+    ("unclean.leader.election.enable", Some("false")),
+];
+
+/// Those of a broker's file and flags, with the defaults. Dynamic configs are in the tree.
+pub fn data_settings(config: &BrokerConfig) -> Overrides {
+    let none = Overrides::new();
+    let layers = config.layers(&none, &none);
+    let setting = |(name, _): &(&str, _)| {
+        let mut value = match *name {
+            // It may be given in hours or minutes.
+            RETENTION => layers.topic_default(keys::topic_key("retention.ms")?)?,
+            _ => layers.value(keys::broker_key(name)?)?,
+        };
+        if let Value::List(items) = &mut value {
+            items.sort_unstable();
+        }
+        Some(((*name).to_owned(), value.to_text()))
+    };
+    KEYS.iter().filter_map(setting).collect()
+}
+
+/// Describes each setting of the lost files that `config` does not have.
+pub fn differences<'a>(
+    lost: impl Iterator<Item = &'a LostFile>,
+    config: &BrokerConfig,
+) -> Vec<String> {
+    let own = data_settings(config);
+    let mut found = Vec::new();
+    for file in lost {
+        let Some(settings) = &file.settings else {
+            found.push("the backup lacks their retention and cleanup settings".to_owned());
+            continue;
+        };
+        for (name, before) in settings {
+            if let Some(now) = own.get(name).filter(|now| *now != before) {
+                found.push(format!("{name}={before} (now {now})"));
+            }
+        }
+    }
+    found.sort_unstable();
+    found.dedup();
+    found
+}
+
+fn settings_of(file: &LostFile) -> Cow<'_, Overrides> {
+    let safest = KEYS.iter().filter_map(|&(name, value)| Some((name.into(), value?.into())));
+    file.settings.as_ref().map_or_else(|| Cow::Owned(safest.collect()), Cow::Borrowed)
+}
+
+/// Widens the effective configs of a topic to keep all that it kept with the lost file.
+pub fn keep_records(
+    config: &mut TopicConfig,
+    topic: &Overrides,
+    layers: &BrokerLayers<'_>,
+    lost: &LostFile,
+) {
+    let file = settings_of(lost);
+    let before = TopicConfig::effective(topic, &BrokerLayers { file: &file, ..*layers });
+    let wider = |one: i64, other: i64| if one.min(other) < 0 { -1 } else { one.max(other) };
+    config.cleanup_delete &= before.cleanup_delete;
+    config.cleanup_compact &=
+        before.cleanup_compact && file.get(CLEANER).is_none_or(|is_on| is_on != "false");
+    config.retention_ms = wider(config.retention_ms, before.retention_ms);
+    config.retention_bytes = wider(config.retention_bytes, before.retention_bytes);
+    config.delete_retention_ms = config.delete_retention_ms.max(before.delete_retention_ms);
+    config.min_compaction_lag_ms = config.min_compaction_lag_ms.max(before.min_compaction_lag_ms);
+    config.unclean_leader_election_enable &= before.unclean_leader_election_enable;
+}
+
+/// The largest value among the brokers that have not settled. 0 if there is none.
+fn longest(restored: Option<&RestoredSettings>, name: &str) -> i64 {
+    let Some(restored) = restored else { return 0 };
+    let open = restored.files.iter().filter(|file| !restored.settled.contains(&file.broker_id));
+    open.filter_map(|file| settings_of(file).get(name)?.parse().ok()).max().unwrap_or(0)
+}
+
+/// How long deleted topics are kept at least.
+pub fn trash_retention_ms(restored: Option<&RestoredSettings>) -> i64 {
+    longest(restored, TRASH)
+}
+
+/// How long the offsets of groups are kept at least.
+pub fn offsets_retention_ms(restored: Option<&RestoredSettings>) -> i64 {
+    longest(restored, OFFSETS).saturating_mul(60_000)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn broker(text: &str) -> BrokerConfig {
+        let pairs = text.split_whitespace().filter_map(|pair| pair.split_once('='));
+        BrokerConfig::from_properties(pairs.chain([("node.id", "1"), ("log.dirs", "a")])).unwrap()
+    }
+
+    fn lost(text: &str) -> LostFile {
+        LostFile { broker_id: 1, settings: Some(data_settings(&broker(text))) }
+    }
+
+    fn kept(topic: &Overrides, now: &str, lost: &LostFile) -> TopicConfig {
+        let none = Overrides::new();
+        let now = broker(now);
+        let layers = now.layers(&none, &none);
+        let mut config = TopicConfig::effective(topic, &layers);
+        keep_records(&mut config, topic, &layers, lost);
+        config
+    }
+
+    #[test]
+    fn another_spelling_is_no_difference() {
+        assert_eq!(data_settings(&broker("")).len(), KEYS.len());
+        let file = lost("log.retention.hours=1 log.cleanup.policy=delete,compact");
+        let compared = |text: &str| differences([&file].into_iter(), &broker(text));
+        assert_eq!(compared("log.retention.minutes=60 log.cleanup.policy=compact,delete"), [""; 0]);
+        assert_eq!(compared("")[1], "log.retention.ms=3600000 (now 604800000)");
+    }
+
+    #[test]
+    fn what_either_file_keeps_is_kept_unless_the_topic_says_otherwise() {
+        let none = Overrides::new();
+        assert_eq!(kept(&none, "", &lost("")), TopicConfig::default());
+        assert_eq!(kept(&none, "", &lost("log.retention.hours=-1")).retention_ms, -1);
+        assert_eq!(kept(&none, "log.retention.ms=-1", &lost("")).retention_ms, -1);
+        assert_eq!(kept(&none, "log.retention.bytes=5", &lost("")).retention_bytes, -1);
+        assert!(!kept(&none, "", &lost("log.cleanup.policy=compact")).cleanup_delete);
+        assert!(!kept(&none, "log.cleanup.policy=compact", &lost("")).cleanup_compact);
+        let own = Overrides::from([("retention.ms".to_owned(), "5".to_owned())]);
+        assert_eq!(kept(&own, "", &lost("log.retention.ms=-1")).retention_ms, 5);
+    }
+
+    #[test]
+    fn settings_that_are_unknown_keep_records_offsets_and_the_trash() {
+        let file = LostFile { broker_id: 1, settings: None };
+        assert!(!kept(&Overrides::new(), "", &file).cleanup_delete);
+        let restored = RestoredSettings { files: [file].into(), ..RestoredSettings::default() };
+        assert_eq!(differences(restored.files_for(2), &broker("")).len(), 1);
+        assert_eq!(trash_retention_ms(Some(&restored)), i64::MAX);
+        assert!(offsets_retention_ms(Some(&restored)) > 1 << 40);
+    }
+}

@@ -1,0 +1,87 @@
+//! What the backup needs when a leadership begins or ends. A replica that was elected uncleanly
+//! waits until `tiering` has taken the newest records from the tails, and a former leader still
+//! backs up what it has acknowledged.
+
+use ottla_bucket::rules;
+use ottla_metadata::image::PartitionImage;
+
+use super::Partition;
+
+#[derive(Default)]
+pub(super) struct Handover {
+    /// The leader epoch in which this replica would lead, but for the backup.
+    awaited_epoch: Option<i32>,
+    /// The last one for which that wait has ended.
+    salvaged_epoch: Option<i32>,
+    aborts_when_leading: bool,
+    resigned: Option<Resigned>,
+}
+
+/// The end of this replica's last leadership.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Resigned {
+    pub leader_epoch: i32,
+    pub high_watermark: i64,
+}
+
+impl Partition {
+    /// Whether a replica has to wait before it takes this state. `begins` says that it would begin
+    /// to lead.
+    pub(super) fn waits_for_backup(&self, state: &PartitionImage, begins: bool) -> bool {
+        let mut handover = self.handover.lock();
+        let remote = self.tier.remote.get().filter(|_| {
+            begins
+                && handover.salvaged_epoch != Some(state.leader_epoch)
+                && rules::needs_salvage(
+                    self.pointer().as_deref(),
+                    state.unclean_epoch.unwrap_or(-1),
+                    self.log().latest_leader_epoch().unwrap_or(-1),
+                )
+        });
+        handover.awaited_epoch = remote.map(|_| state.leader_epoch);
+        remote.inspect(|remote| remote.awaited.notify_one()).is_some()
+    }
+
+    /// The leader epoch in which this replica was elected, while it waits for the backup.
+    pub(crate) fn awaited_epoch(&self) -> Option<i32> {
+        let handover = self.handover.lock();
+        handover.awaited_epoch.filter(|epoch| handover.salvaged_epoch != Some(*epoch))
+    }
+
+    /// Whether the last state that it was given has to be applied again.
+    pub(in crate::replication) fn has_deferred_leadership(&self) -> bool {
+        self.handover.lock().awaited_epoch.is_some()
+    }
+
+    /// The replica leads when the image is applied next.
+    pub(crate) fn end_wait_for_backup(&self, leader_epoch: i32) {
+        self.handover.lock().salvaged_epoch = Some(leader_epoch);
+    }
+
+    /// Aborts the open transactions if `is_wanted`, or if that was wanted during the wait.
+    pub(in crate::replication) fn abort_once_leading(&self, is_wanted: bool) {
+        let is_due = {
+            let mut handover = self.handover.lock();
+            let is_wanted = is_wanted || handover.aborts_when_leading;
+            handover.aborts_when_leading = is_wanted && handover.awaited_epoch.is_some();
+            is_wanted && !handover.aborts_when_leading
+        };
+        if is_due {
+            self.abort_open_transactions();
+        }
+    }
+
+    pub(super) fn note_resignation(&self, leader_epoch: i32) {
+        let high_watermark = self.log().high_watermark();
+        self.handover.lock().resigned = Some(Resigned { leader_epoch, high_watermark });
+    }
+
+    /// `None` once the backup has caught up with it.
+    pub(crate) fn resigned(&self) -> Option<Resigned> {
+        self.handover.lock().resigned
+    }
+
+    pub(crate) fn forget_resignation(&self, leader_epoch: i32) {
+        self.handover.lock().resigned.take_if(|resigned| resigned.leader_epoch == leader_epoch);
+    }
+}
