@@ -3,8 +3,10 @@
 mod accidents;
 mod erasure;
 mod lookups;
+mod recoveries;
 mod repairs;
 mod restores;
 mod retention;
 mod rig;
+mod settings;
 mod tiering;

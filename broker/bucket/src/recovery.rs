@@ -17,7 +17,7 @@ use crate::format::tail::TailEntry;
 use crate::names::{PartitionKey, Rank};
 use crate::reader::load_manifest_with_holes;
 use crate::store::{Call, Listed};
-use crate::tails::{self, Tail};
+use crate::tails::{self, Promise, Tail};
 use crate::verify::check_size;
 
 /// A running leader may replace the manifest, and delete its objects, during an attempt.
@@ -73,11 +73,12 @@ pub async fn assemble(
     bucket: &Bucket,
     key: PartitionKey,
     pieces: &[(&Tail, &TailEntry)],
+    promise: Option<&Promise>,
 ) -> Result<Assembled, BucketError> {
     let mut attempts = 0;
     loop {
         let listed = bucket.list(&key.prefix()).await?;
-        let found = Search { bucket, key, pieces, listed: &listed }.run().await?;
+        let found = Search { bucket, key, pieces, promise, listed: &listed }.run().await?;
         attempts += 1;
         if found.is_whole() || attempts == ATTEMPTS_MAX {
             return Ok(found);
@@ -93,6 +94,7 @@ struct Search<'a> {
     bucket: &'a Bucket,
     key: PartitionKey,
     pieces: &'a [(&'a Tail, &'a TailEntry)],
+    promise: Option<&'a Promise>,
     /// The partition's own objects, sorted.
     listed: &'a [Listed],
 }
@@ -151,7 +153,11 @@ impl Search<'_> {
             // Epochs have gone back, so they say nothing about the names of earlier objects.
             generation_min = generation_min.max(rank.generation);
         }
-        tails::extend(&mut manifest, self.pieces);
+        // Objects are uploaded side by side, so one may arrive without those before it. That is no
+        // gap, and counts as not uploaded, unless the bucket is known to have had more.
+        let promised = self.promise.map_or(0, |promise| promise.due_end(&manifest));
+        let due_end = tails::extend(&mut manifest, self.pieces).max(promised);
+        let has_only_pieces = rank == Rank::default() && self.promise.is_none();
         let mut found = Assembled {
             manifest,
             stored_end_offset,
@@ -169,11 +175,13 @@ impl Search<'_> {
             copies.keep_from(epoch_min, generation_min.max(epoch_min));
             if let Some(copy) = copies.find(end, &|copy| copy.continues(&found.manifest)).await? {
                 found.manifest.push(&copy.object, copy.position, &copy.piece, copy.written_at_ms);
-            } else if let Some(next) = copies.next_start(end) {
+            } else if let Some(next) = copies.next_start(end)
+                && (next < due_end || has_only_pieces)
+            {
                 found.manifest.push_gap(next);
                 found.note_lost(end..next);
             } else {
-                found.known_end_offset = end;
+                found.known_end_offset = end.max(due_end);
                 return Ok(found);
             }
         }

@@ -33,13 +33,19 @@ pub async fn replace(
     let refused = |reason: &str| BucketError::Refused(reason.to_owned());
     let own = image.remote.owner.filter(|owner| !owner.is_restoring);
     let own = own.ok_or_else(|| refused("the cluster has no bucket yet: set bucket.url"))?;
-    for owner in owners::list(bucket).await? {
+    let found = owners::list(bucket).await?;
+    for owner in &found {
         if owner.incarnation > own.incarnation {
             return Err(refused("another cluster was restored from this bucket, and owns it"));
         } else if owner.id == own.id {
             return Err(refused("this is the cluster's bucket already, or a copy of it"));
         }
     }
+    // It counts once the tree names it. A folder without one passes for an empty mount point.
+    let owner = match found.last().filter(|last| last.incarnation == own.incarnation) {
+        Some(earlier) => *earlier,
+        None => owners::add(bucket, own.incarnation).await?,
+    };
     let mut jobs: Vec<Call<'_, _>> = Vec::new();
     for node in image.remote.logs.values() {
         let Some(pointer) = &node.value else { continue };
@@ -74,7 +80,6 @@ pub async fn replace(
         )));
     }
     try_each(writes).await?;
-    let owner = owners::add(bucket, own.incarnation).await?;
     client.set(BucketOwner::PATH, owner.encode(), None).await?;
     Ok(report)
 }

@@ -588,6 +588,7 @@ impl ReplicaManager {
             && placed.leader.is_some()
             && !placed.isr.contains(&self.broker_id)
             && partition.leader_epoch() >= 0;
+        partition.note_damage(placed.leader_epoch);
         let missing = log.missing_offsets();
         // An empty range at the end stands for a loss that was only suspected. No replica has more.
         let has_won_election = placed.leader == Some(self.broker_id)

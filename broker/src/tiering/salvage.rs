@@ -1,5 +1,6 @@
-//! Takes the newest records from the backup for the replicas that were elected uncleanly, and then
-//! lets them lead. While the bucket fails, they wait, unless their topic permits the loss.
+//! Takes the newest records from the backup for the replicas that were elected uncleanly or with a
+//! damaged log, and then lets them lead. While the bucket fails, they wait, unless their topic
+//! permits the loss.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -10,7 +11,7 @@ use ottla_bucket::error::BucketError;
 use ottla_bucket::limits::UPLOADS_MAX;
 use ottla_bucket::names::PartitionKey;
 use ottla_bucket::recovery::salvage::{Elected, salvage};
-use ottla_bucket::tails::{self, Tail, TailPieces};
+use ottla_bucket::tails::{self, Promise, Tail, TailPieces};
 use ottla_common::cluster_tree::RemoteLog;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
@@ -91,13 +92,16 @@ async fn round(service: &Service) -> Vec<(Waiting, BucketError)> {
         Err(error) => return waiting.into_iter().map(|each| (each, error.clone())).collect(),
     };
     let mut pieces = tails::by_partition(&all);
+    let promises = &tails::promises(&all);
     let slots = &Semaphore::new(UPLOADS_MAX);
     let mut jobs: Vec<BoxFuture<'_, _>> = Vec::new();
     for (partition, leader_epoch) in waiting {
         let pieces = pieces.remove(&partition.key()).unwrap_or_default();
         jobs.push(Box::pin(async move {
             let _slot = slots.acquire().await;
-            let error = take_records(service, &partition, leader_epoch, pieces).await.err()?;
+            let promise = promises.get(&partition.key());
+            let error =
+                take_records(service, &partition, leader_epoch, pieces, promise).await.err()?;
             Some(((partition, leader_epoch), error))
         }));
     }
@@ -119,6 +123,7 @@ async fn take_records(
     partition: &Partition,
     leader_epoch: i32,
     pieces: TailPieces<'_>,
+    promise: Option<&Promise>,
 ) -> Result<(), BucketError> {
     let key = partition.key();
     let pointers = &service.pointers;
@@ -135,7 +140,7 @@ async fn take_records(
     if partition.awaited_epoch() != Some(leader_epoch) {
         return Err(BucketError::Outdated);
     }
-    if let Some(next) = salvage(&service.bucket, &elected, pieces).await? {
+    if let Some(next) = salvage(&service.bucket, &elected, pieces, promise).await? {
         let next = |now: Option<&Arc<RemoteLog>>| (now == known.as_ref()).then(|| next.clone());
         pointers.write(partition, leader_epoch, &next).await?;
     }

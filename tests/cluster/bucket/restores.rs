@@ -21,8 +21,8 @@ use ottla_protocol::records::{BatchBuilder, BatchOptions};
 
 use super::rig::{Rig, TIERED, TOPIC, files, first, time_of, until};
 
-const KEEPS_OBJECTS: &str = "bucket.delete.delay.ms=600000";
-const ALLOW_LOSS: RestoreOptions = RestoreOptions { password: None, allow_loss: true };
+pub(super) const KEEPS_OBJECTS: &str = "bucket.delete.delay.ms=600000";
+pub(super) const ALLOW_LOSS: RestoreOptions = RestoreOptions { password: None, allow_loss: true };
 
 pub(super) async fn lose_all_machines(rig: &mut Rig) {
     for id in rig.brokers.ids().collect::<Vec<_>>() {
@@ -323,7 +323,8 @@ async fn groups_work_again_after_the_loss_of_their_objects() {
     until!(rig.pointer("__consumer_offsets").is_some_and(|pointer| pointer.has_records()));
     until_backed_up(&rig, "__consumer_offsets", 1).await;
     lose_all_machines(&mut rig).await;
-    for file in files(&rig.path()).iter().filter(|it| it.to_str().unwrap().ends_with(".log")) {
+    let has_records = |path: &str| path.ends_with(".log") || path.contains("/tails/");
+    for file in files(&rig.path()).iter().filter(|file| has_records(file.to_str().unwrap())) {
         std::fs::remove_file(file).unwrap();
     }
 
@@ -379,7 +380,7 @@ async fn a_partition_that_the_metadata_lacks_comes_back_and_such_a_topic_is_name
     rig.brokers.stop().await;
 }
 
-async fn put_newest_tree(bucket: &Bucket, tree: &TreeBackup) {
+pub(super) async fn put_newest_tree(bucket: &Bucket, tree: &TreeBackup) {
     bucket.put(&tree_key(0, u64::MAX, 0), ottla_bucket::format::wrap(tree).into()).await.unwrap();
 }
 
@@ -451,5 +452,6 @@ async fn a_bucket_of_format_1_is_restored() {
     assert_eq!(rig.consume(TOPIC).await, Vec::from_iter(0..300));
     assert_eq!(rig.consume("newest").await, [0, 1, 2]);
     assert!(rig.brokers.broker(1).parts().image.load().user("alice").is_some());
+    until!(rig.has_problem("the backup lacks their retention").await);
     rig.brokers.stop().await;
 }

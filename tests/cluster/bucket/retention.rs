@@ -99,3 +99,17 @@ async fn a_low_rate_of_uploads_holds_back_the_backup_until_it_is_raised() {
     rig.assert_whole().await;
     rig.brokers.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_timestamp_in_the_future_holds_up_no_eviction() {
+    let mut rig = Rig::start(1, "").await;
+    let configs = format!("{TIERED} message.timestamp.after.max.ms={}", i64::MAX);
+    rig.create(TOPIC, &configs).await.unwrap();
+    for number in [4_000_000_000, 0] {
+        rig.next = number;
+        rig.produce(10).await;
+    }
+    rig.until_evicted().await;
+    rig.assert_whole().await;
+    rig.brokers.stop().await;
+}

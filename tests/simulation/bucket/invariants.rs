@@ -6,18 +6,18 @@ use ottla_bucket::archiver::writer::manifest_names;
 use ottla_bucket::error::BucketError;
 use ottla_bucket::format::manifest::Manifest;
 use ottla_bucket::reader::{RemoteRead, RemoteReader, load_manifest};
-use ottla_bucket::{restore, tails};
+use ottla_bucket::{recovery, tails};
 use ottla_protocol::aborted::AbortedFilter;
 use ottla_protocol::record_batch::batches;
 
 use crate::replica::{Kind, Replica};
 use crate::world::{KEY, World};
 
-fn check(is_true: bool, otherwise: impl FnOnce() -> String) -> Result<(), String> {
+pub(crate) fn check(is_true: bool, otherwise: impl FnOnce() -> String) -> Result<(), String> {
     if is_true { Ok(()) } else { Err(otherwise()) }
 }
 
-fn text(error: BucketError) -> String {
+pub(crate) fn text(error: BucketError) -> String {
     error.to_string()
 }
 
@@ -103,7 +103,7 @@ pub(crate) async fn restorable(world: &World) -> Result<(), String> {
     let (all, _) =
         tails::load(bucket, tails::list(bucket).await.map_err(text)?).await.map_err(text)?;
     let pieces = tails::by_partition(&all).remove(&KEY).unwrap_or_default();
-    let manifest = restore::assemble(bucket, KEY, &pieces).await.map_err(text)?.manifest;
+    let manifest = recovery::assemble(bucket, KEY, &pieces, None).await.map_err(text)?.manifest;
     let end = manifest.end_offset;
     check(end == log.end(), || format!("a restore ends at {end} of {}", log.end()))?;
     compare(world, &manifest, &log).await

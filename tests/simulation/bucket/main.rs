@@ -5,6 +5,8 @@
 
 mod cases;
 mod invariants;
+mod limits;
+mod recoveries;
 mod replica;
 mod store;
 mod world;

@@ -10,6 +10,7 @@ use ottla_bucket::format::piece::{Chunk, EpochStart};
 use ottla_bucket::format::tail::{TailBuilder, TailEntry};
 use ottla_bucket::names::PartitionKey;
 use ottla_bucket::reader::load_manifest;
+use ottla_bucket::recovery::salvage::Elected;
 use ottla_bucket::rules::{self, LocalLog, Policy};
 use ottla_bucket::store::Call;
 use ottla_common::cluster_tree::RemoteLog;
@@ -18,9 +19,9 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
-use crate::invariants;
 use crate::replica::{Batch, Kind, Replica};
-use crate::store::{Faults, MemoryStore, Objects};
+use crate::store::{Faults, Limits, MemoryStore, Objects};
+use crate::{invariants, recoveries};
 
 pub(crate) const KEY: PartitionKey = PartitionKey { topic_id: Uuid([7; 16]), partition: 0 };
 const STEPS: usize = 250;
@@ -36,10 +37,11 @@ pub(crate) enum Mistake {
     FailedWriteCountsAsDone,
     BothTiersCountTwice,
     OutranksItsSuccessor,
+    UncleanLeaderIgnoresTails,
 }
 
 impl Mistake {
-    pub(crate) const ALL: [Self; 8] = [
+    pub(crate) const ALL: [Self; 9] = [
         Self::PointerIsNotFenced,
         Self::UploadsOpenTransactions,
         Self::EvictsByTheHighWatermark,
@@ -48,6 +50,7 @@ impl Mistake {
         Self::FailedWriteCountsAsDone,
         Self::BothTiersCountTwice,
         Self::OutranksItsSuccessor,
+        Self::UncleanLeaderIgnoresTails,
     ];
 }
 
@@ -67,11 +70,14 @@ pub(crate) struct World {
     random: fastrand::Rng,
     mistake: Option<Mistake>,
     pub faults: Arc<Mutex<Faults>>,
-    bucket: Arc<Bucket>,
+    pub objects: Objects,
+    pub bucket: Arc<Bucket>,
     /// Answers at once.
     pub plain: Arc<Bucket>,
     pub leader: Arc<Mutex<View>>,
     followers: Vec<Replica>,
+    /// The logs of the leaders that were replaced uncleanly.
+    lost_logs: Vec<Vec<Batch>>,
     tree: Arc<Mutex<Tree>>,
     pub retention_bytes: Option<u64>,
     /// What the clock of the next leader adds to the true time.
@@ -189,15 +195,17 @@ pub(crate) async fn run(
     story: &mut Vec<String>,
 ) -> Result<(), String> {
     let mut world = World::new(seed, mistake);
+    world.faults.lock().limits = Limits::random(&mut world.random);
     world.lead();
     for step in 0..STEPS {
-        world.step().await;
+        world.step().await.map_err(|violation| format!("step {step}: {violation}"))?;
         sleep(Duration::from_millis(world.random.u64(..400))).await;
         world.leader.lock().pointer = world.pointer();
         story.push(format!("{step}: {}", world.describe()));
         invariants::always(&mut world).await.map_err(|it| format!("step {step}: {it}"))?;
     }
     world.faults.lock().percent = 0;
+    world.faults.lock().limits = Limits::default();
     world.write(0);
     sleep(Duration::from_secs(30)).await;
     // What has arrived late is found by the next leader, or after a day.
@@ -216,9 +224,17 @@ pub(crate) async fn run(
 impl World {
     fn new(seed: u64, mistake: Option<Mistake>) -> Self {
         let (mut random, objects) = (fastrand::Rng::with_seed(seed), Objects::default());
+        // For the pauses between attempts, and the names of salvaged objects.
+        fastrand::seed(!seed);
         let hides_failures = mistake == Some(Mistake::FailedWriteCountsAsDone);
         let percent = random.u8(..20);
-        let faults = Faults { percent, random: random.fork(), hides_failures, hold: None };
+        let faults = Faults {
+            percent,
+            random: random.fork(),
+            hides_failures,
+            hold: None,
+            limits: Limits::default(),
+        };
         let faults = Arc::new(Mutex::new(faults));
         let open =
             |faults| Bucket::new(Arc::new(MemoryStore { objects: objects.clone(), faults }), "c");
@@ -228,6 +244,7 @@ impl World {
             retention_bytes: random.bool().then(|| random.u64(500..5000)),
             leader: Arc::new(Mutex::new(View { unclean_epoch: -1, ..View::default() })),
             followers: vec![Replica::default(); 2],
+            lost_logs: Vec::new(),
             tree: Arc::default(),
             began: Instant::now(),
             clock_error_ms: 0,
@@ -237,6 +254,7 @@ impl World {
             random,
             mistake,
             faults,
+            objects,
         }
     }
 
@@ -299,21 +317,24 @@ impl World {
         });
     }
 
-    async fn step(&mut self) {
+    async fn step(&mut self) -> Result<(), String> {
         match self.random.u8(..100) {
             0..45 => (0..self.random.u8(1..4)).for_each(|_| self.produce()),
-            45..70 => self.commit(),
+            45..65 => self.commit(),
+            65..68 => self.write_tail().await,
+            68..70 => recoveries::from_partial_copy(self).await?,
             70..74 => self.follow(1),
             74..86 => self.evict().await,
             86..90 => self.write_tail().await,
             90..94 => self.elect(false),
-            94..96 if self.pointer().is_some() => self.elect(true),
+            94..96 if self.pointer().is_some() => self.elect_uncleanly().await?,
             96..99 => self.delete_records(),
             99 => {
                 (self.tree.lock().pointer, self.leader.lock().pointer, self.start) = (None, None, 0)
             }
             _ => {}
         }
+        Ok(())
     }
 
     /// Commits at least so many batches, and leaves no transaction open.
@@ -397,6 +418,39 @@ impl World {
         self.replace_leader(is_unclean, frozen_for);
     }
 
+    /// The new leader has every acknowledged record that continues the bucket in some object.
+    async fn elect_uncleanly(&mut self) -> Result<(), String> {
+        let before = self.leader.lock().clone();
+        let leader_epoch = before.leader_epoch + 1;
+        self.tree.lock().leader_epoch = leader_epoch;
+        self.lost_logs.push(before.log.batches.clone());
+        let mut objects = self.objects.lock().clone();
+        let pointer = self.pointer().unwrap();
+        let elected = Elected {
+            key: KEY,
+            log: local_log(&self.followers[1], leader_epoch, leader_epoch),
+            epochs: self.followers[1].epochs(),
+            pointer: Some(&pointer),
+            confirm: &|| Box::pin(std::future::ready(Ok(()))),
+            object_bytes: 1000,
+        };
+        let uses_tails = self.mistake != Some(Mistake::UncleanLeaderIgnoresTails);
+        if let Some(next) = recoveries::salvage_until_done(self, &elected, uses_tails).await? {
+            let last = (next.end_offset - 1).max(0) as usize;
+            let is_source = |log: &&Vec<Batch>| {
+                log.get(last).is_some_and(|batch| batch.epoch == next.last_epoch)
+            };
+            let source =
+                self.lost_logs.iter().rfind(is_source).ok_or("no log had these records")?;
+            let mut tree = self.tree.lock();
+            (tree.pointer, tree.uploaded) = (Some(Arc::new(next)), source.clone());
+        }
+        self.elect(true);
+        // The deposed leader, which has the records, may have deleted its failed uploads.
+        objects.retain(|key, _| self.objects.lock().contains_key(key));
+        recoveries::are_kept(&objects, &before, &pointer, &self.leader.lock().log)
+    }
+
     /// The deposed leader learns of it after `frozen_for`.
     pub(crate) fn replace_leader(&mut self, is_unclean: bool, frozen_for: Duration) {
         if !is_unclean {
@@ -451,7 +505,7 @@ impl World {
         self.lead();
     }
 
-    async fn write_tail(&mut self) {
+    pub(crate) async fn write_tail(&mut self) {
         let led = self.led();
         let (Some(state), Some(pointer)) = (led.state(), led.pointer()) else { return };
         let from = self.tail_offset.max(pointer.end_offset);
@@ -469,8 +523,12 @@ impl World {
         };
         let mut tail = TailBuilder::default();
         tail.add(entry, content);
-        let (key, content) =
-            tail.finish(1, self.began.elapsed().as_millis() as i64, self.random.u64(..));
+        // Each leader is another broker, so that a tail's name tells its epoch.
+        let (key, content) = tail.finish(
+            state.leader_epoch,
+            self.began.elapsed().as_millis() as i64,
+            self.random.u64(..),
+        );
         if self.bucket.put(&key, content).await.is_ok() {
             self.tail_offset = state.stable_end;
         }

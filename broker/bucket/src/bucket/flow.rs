@@ -38,6 +38,8 @@ struct State {
     successes: usize,
     /// Requests that were in flight together fail together, and count once.
     reductions: u64,
+    /// When each request in flight began.
+    in_flight: Vec<Instant>,
     outage: Option<Outage>,
 }
 
@@ -58,7 +60,11 @@ struct Slot<'a> {
 
 impl Drop for Slot<'_> {
     fn drop(&mut self) {
-        self.flow.add_slot(&mut self.flow.state.lock());
+        let state = &mut *self.flow.state.lock();
+        if let Some(place) = state.in_flight.iter().position(|began| *began == self.taken_at) {
+            state.in_flight.swap_remove(place);
+        }
+        self.flow.add_slot(state);
     }
 }
 
@@ -115,7 +121,10 @@ impl Flow {
         } else if let Ok(permit) = self.slots.acquire().await {
             permit.forget();
         }
-        Slot { flow: self, taken_at: Instant::now(), reductions: self.state.lock().reductions }
+        let mut state = self.state.lock();
+        let taken_at = Instant::now();
+        state.in_flight.push(taken_at);
+        Slot { flow: self, taken_at, reductions: state.reductions }
     }
 
     fn add_slot(&self, state: &mut State) {
@@ -162,13 +171,16 @@ impl Flow {
         began
     }
 
-    /// Only a failure after `since` counts: the store may be back.
+    /// Only a failure after `since` counts: the store may be back. And a transfer from before the
+    /// failures that has not stalled is making progress, and may be what they have starved behind.
     fn check_outage(&self, since: Instant, patience: Duration) -> Result<(), BucketError> {
-        match &self.state.lock().outage {
+        let state = self.state.lock();
+        match &state.outage {
             Some(Outage { began, last_at, failures, cause })
                 if *last_at > since
                     && *last_at - *began >= patience
-                    && *failures > FAILURES_TOLERATED =>
+                    && *failures > FAILURES_TOLERATED
+                    && state.in_flight.iter().all(|other| other >= began) =>
             {
                 Err(BucketError::Unavailable(cause.clone()))
             }

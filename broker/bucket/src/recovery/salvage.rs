@@ -1,7 +1,8 @@
-//! What a replica does between an unclean election and its leadership. Tails may have committed
-//! records that neither its log nor the manifest has, and they would count as given up. So it first
-//! writes a manifest with them, and [`crate::rules::bucket_wins`] then decides as always.
+//! What a replica does before it leads, if it was elected uncleanly or has a damaged log. Tails may
+//! have committed records that neither its log nor the manifest has, and it would give their
+//! offsets out again. So it first writes a manifest with them, and [`rules::bucket_wins`] decides.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use ottla_common::cluster_tree::RemoteLog;
@@ -17,7 +18,7 @@ use crate::format::piece::EpochStart;
 use crate::names::{PartitionKey, Rank, TAILS};
 use crate::rules::{self, LocalLog};
 use crate::store::Call;
-use crate::tails::TailPieces;
+use crate::tails::{Promise, TailPieces};
 
 /// A replica that was elected, and does not lead yet.
 pub struct Elected<'a> {
@@ -35,10 +36,12 @@ pub async fn salvage(
     bucket: &Arc<Bucket>,
     elected: &Elected<'_>,
     mut pieces: TailPieces<'_>,
+    promise: Option<&Promise>,
 ) -> Result<Option<RemoteLog>, BucketError> {
     let key = elected.key;
+    let mut unreadable = HashSet::new();
     loop {
-        let mut found = assemble(bucket, key, &pieces).await?;
+        let mut found = assemble(bucket, key, &pieces, promise).await?;
         if !elected.takes(&mut found)? {
             return Ok(None);
         }
@@ -53,16 +56,17 @@ pub async fn salvage(
             is_borrowed(extent) && !extent.is_gap()
         });
         let manifest = &mut found.manifest;
-        let count = pieces.len();
+        let count = unreadable.len();
         while !places.is_empty() {
             let damaged =
                 copy_extents(bucket, &mut writer, manifest, &mut places, elected.object_bytes);
             for object in damaged.await? {
                 warn!(?key, object, "cannot take records from an object that is damaged");
                 pieces.retain(|(tail, _)| tail.key != object);
+                unreadable.insert(object);
             }
         }
-        if pieces.len() < count {
+        if unreadable.len() > count {
             continue;
         }
         gaps::fill(bucket, &mut writer, manifest).await?;
@@ -82,8 +86,9 @@ impl Elected<'_> {
         found.advance_start(pointer.map_or(0, |pointer| pointer.start_offset));
         let manifest = &mut found.manifest;
         // It is still a manifest from before the election, which the log has yet to agree with.
-        manifest.leader_epoch =
-            manifest.leader_epoch.max(found.last_epoch.min(log.unclean_epoch - 1));
+        let is_unclean = manifest.leader_epoch < log.unclean_epoch;
+        let elected_in = if is_unclean { log.unclean_epoch } else { log.leader_epoch };
+        manifest.leader_epoch = manifest.leader_epoch.max(found.last_epoch.min(elected_in - 1));
         let known = pointer.map_or(0..0, |pointer| pointer.start_offset..pointer.end_offset);
         let has_news = manifest.end_offset > known.end
             || manifest.start_offset > known.start

@@ -273,8 +273,9 @@ async fn plan(bucket: &Arc<Bucket>, options: &RestoreOptions) -> Result<Plan, Bu
         for (partition, epoch) in (0_i32..).zip(epochs) {
             let key = PartitionKey { topic_id, partition };
             let pieces = pieces.get(&key).map_or(&[][..], Vec::as_slice);
+            let promise = promises.get(&key);
             jobs.push(Box::pin(async move {
-                let mut found = assemble(bucket, key, pieces).await?;
+                let mut found = assemble(bucket, key, pieces, promise).await?;
                 found.give_up_lost(bucket).await?;
                 if !is_copy {
                     found.manifest.abort_unended();
@@ -320,7 +321,7 @@ fn describe(
             outcome.complete_at_ms = outcome.complete_at_ms.min(lag.complete_at_ms);
             outcome.known_end_offset = outcome.known_end_offset.max(lag.high_watermark);
         }
-        let due_end = found.known_end_offset.max(promise.map_or(0, |it| it.due_end(manifest)));
+        let due_end = found.known_end_offset;
         if due_end > found.lost.last().map_or(0, |lost| lost.end).max(manifest.end_offset) {
             let RestoredPartition { partition, end_offset, .. } = outcome;
             report.damage.push(format!(

@@ -92,7 +92,7 @@ impl PartitionCopy<'_> {
     }
 
     async fn assemble(&self) -> Result<Assembled, BucketError> {
-        let mut found = assemble(self.bucket, self.from, self.pieces).await?;
+        let mut found = assemble(self.bucket, self.from, self.pieces, self.promise).await?;
         found.advance_start(self.start_offset);
         if let Some(first) = losses_of(&self.wanted.source, &found).first()
             && !self.wanted.allow_loss

@@ -1,6 +1,8 @@
-//! What the backup needs when a leadership begins or ends. A replica that was elected uncleanly
-//! waits until `tiering` has taken the newest records from the tails, and a former leader still
-//! backs up what it has acknowledged.
+//! What the backup needs when a leadership begins or ends. A replica that may lack committed
+//! records waits until `tiering` has taken them from the tails, and a former leader still backs up
+//! what it has acknowledged.
+
+use std::sync::atomic::Ordering;
 
 use ottla_bucket::rules;
 use ottla_metadata::image::PartitionImage;
@@ -13,6 +15,8 @@ pub(super) struct Handover {
     awaited_epoch: Option<i32>,
     /// The last one for which that wait has ended.
     salvaged_epoch: Option<i32>,
+    /// The last one that has found the log damaged where only tails may have the records.
+    damaged_epoch: Option<i32>,
     aborts_when_leading: bool,
     resigned: Option<Resigned>,
 }
@@ -32,14 +36,27 @@ impl Partition {
         let remote = self.tier.remote.get().filter(|_| {
             begins
                 && handover.salvaged_epoch != Some(state.leader_epoch)
-                && rules::needs_salvage(
-                    self.pointer().as_deref(),
-                    state.unclean_epoch.unwrap_or(-1),
-                    self.log().latest_leader_epoch().unwrap_or(-1),
-                )
+                && (self.is_newly_unclean() || handover.damaged_epoch == Some(state.leader_epoch))
         });
         handover.awaited_epoch = remote.map(|_| state.leader_epoch);
         remote.inspect(|remote| remote.awaited.notify_one()).is_some()
+    }
+
+    /// Whether no leader is known to have begun since the last unclean election.
+    fn is_newly_unclean(&self) -> bool {
+        let unclean_epoch = self.committed.unclean_epoch.load(Ordering::Relaxed);
+        let last_epoch = self.log().latest_leader_epoch().unwrap_or(-1);
+        rules::needs_salvage(self.pointer().as_deref(), unclean_epoch, last_epoch)
+    }
+
+    /// To be called with each state, before a loss that is only suspected is forgotten.
+    pub(in crate::replication) fn note_damage(&self, leader_epoch: i32) {
+        let uploaded = self.pointer().map_or(0, |pointer| pointer.end_offset);
+        let log = self.log();
+        let is_recent = |end: i64| end > uploaded || end >= log.log_end_offset();
+        if log.missing_offsets().iter().any(|missing| is_recent(missing.next)) {
+            self.handover.lock().damaged_epoch = Some(leader_epoch);
+        }
     }
 
     /// The leader epoch in which this replica was elected, while it waits for the backup.
