@@ -10,6 +10,11 @@ package on its path.
     load        the load generator of the fault tests
     registry    a client of the schema registry
     realm       a Kerberos realm with a real KDC
+    bucket      MinIO, behind the `bucket_proxy` that injects faults
+    ceph        Ceph's S3 gateway
+    mock_s3     a bucket in memory, for millions of objects
+    sts         a mock of the service that exchanges a web identity for temporary keys
+    s3          signatures, and a client that looks into a bucket
     power_cut   disks that lose what was not synced
     isolation   a private loopback interface on which servers can be cut off, and folders in memory
     ports       free ports
