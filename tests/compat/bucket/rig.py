@@ -1,4 +1,4 @@
-"""Brokers with a bucket in MinIO, and a load whose acknowledgements are known."""
+"""Brokers with a bucket, by default in MinIO, and a load whose acknowledgements are known."""
 
 import itertools
 import json
@@ -28,28 +28,43 @@ def expect(is_true, otherwise):
         raise Failed(otherwise)
 
 
+def restored_offsets(report, topic):
+    """The sum of a topic's end offsets in the report of a restore."""
+    return sum(partition["end_offset"] for partition in report.get("partitions", []) if partition["topic"] == topic)
+
+
 class Rig(Servers):
-    def __init__(self, ottla, base, brokers=3, settings=QUICK, has_bucket=True):
+    """`store` has the settings for a bucket that the caller runs. `variables` are for the brokers and the commands."""
+
+    def __init__(self, ottla, base, brokers=3, settings=QUICK, has_bucket=True, store=None, variables=None):
         super().__init__(ottla, base)
-        self.minio, self.ports = Minio(base), free_ports(brokers)
-        self.processes.append(self.minio)
+        os.makedirs(base, exist_ok=True)
+        self.ports = free_ports(brokers)
+        if not store:
+            self.minio = Minio(base)
+            self.processes.append(self.minio)
+        self.store = store or self.minio.settings()
+        self.environment = {name: value for name, value in os.environ.items() if not name.startswith("AWS_")} | (variables or {})
         self.add_coordinators()
         self.bootstrap = ",".join(f"127.0.0.1:{port}" for port in self.ports)
         for node, port in enumerate(self.ports, 1):
-            self.add_broker(node, port, [*SETTINGS, *settings, *self.minio.settings() * has_bucket])
+            self.add_broker(node, port, [*SETTINGS, *settings, *self.store * has_bucket], env=self.environment)
 
     def start(self):
         super().start()
         self.ottla("cluster", "health", "--wait", "--brokers", len(self.brokers))
 
-    def run(self, *words, text=""):
-        environment = {**os.environ, "HOME": self.base, "XDG_CONFIG_HOME": self.base, "OTTLA_BOOTSTRAP_SERVER": self.bootstrap}
+    def command(self, *words):
+        """The arguments of `Popen` for a command of `ottla`."""
+        environment = {**self.environment, "HOME": self.base, "XDG_CONFIG_HOME": self.base, "OTTLA_BOOTSTRAP_SERVER": self.bootstrap}
         if words[0] == "bucket" and words[1] != "status":
             del environment["OTTLA_BOOTSTRAP_SERVER"]
-            own = flags("--override", [*self.minio.settings(), SETTINGS[-1]])
+            own = flags("--override", [*self.store, SETTINGS[-1]])
             words = [*words[:2], "--coordinators", self.coordinators, *own, *words[2:]]
-        return subprocess.run([self.program, *map(str, words)], input=text, capture_output=True, text=True, env=environment,
-                              timeout=PATIENCE_S)
+        return {"args": [self.program, *map(str, words)], "env": environment, "text": True}
+
+    def run(self, *words, text=""):
+        return subprocess.run(**self.command(*words), input=text, capture_output=True, timeout=PATIENCE_S)
 
     def ottla(self, *words, text=""):
         done = self.run(*words, text=text)
@@ -58,6 +73,31 @@ class Rig(Servers):
 
     def create(self, topic, partitions, configs=()):
         self.ottla("topics", "create", topic, "-p", partitions, "-r", len(self.brokers), *flags("--config", configs))
+
+    def topic_id(self, topic):
+        return json.loads(self.ottla("topics", "describe", topic, "--json"))["id"]
+
+    def write(self, topic, partitions, numbers, width=100):
+        """Spreads records of `width` bytes over the partitions. Returns their values, as `read` does."""
+        # A batch must fit into a segment of `TIERED`.
+        producer = Producer({"bootstrap.servers": self.bootstrap, "enable.idempotence": True, "batch.size": 50000, "log_level": 2})
+        errors = []
+        producer.list_topics(topic, PATIENCE_S)
+        for number in numbers:
+            producer.produce(topic, f"{number:<{width}}", partition=number % partitions, on_delivery=lambda error, _: errors.append(error))
+        expect(producer.flush(PATIENCE_S) == 0 and not any(errors), f"cannot write to {topic}: {next(filter(None, errors), 'timed out')}")
+        return list(map(str, numbers))
+
+    def expect_records(self, topic, partitions, values):
+        found = self.read(topic, partitions)
+        expect(sorted(found) == sorted(values), f"the {len(found)} records of {topic} are not the {len(values)} expected ones")
+
+    def until_backed_up(self, topic, offsets):
+        def is_backed_up():
+            report = json.loads(self.run("bucket", "restore", "--dry-run", "--json").stdout or "{}")
+            return restored_offsets(report, topic) == offsets
+
+        until(is_backed_up, f"the backup has {offsets} offsets of {topic}", PATIENCE_S, pause_s=0.5)
 
     def status(self):
         """Also while there are problems; empty without an answer."""
@@ -76,7 +116,8 @@ class Rig(Servers):
         servers = [*self.brokers.values(), *self.members.values()]
         lost_at = time.time()
         for server in servers:
-            server.pause()
+            if server.runs():
+                server.pause()
         for server in servers:
             server.kill()
             shutil.rmtree(server.folder)
@@ -121,13 +162,13 @@ class Rig(Servers):
 class Load:
     """An idempotent producer, and a transactional one that aborts every third transaction."""
 
-    def __init__(self, rig, topics, partitions, name="load"):
+    def __init__(self, rig, topics, partitions, name="load", has_transactions=True):
         self.topics, self.partitions, self.name, self.numbers = topics, partitions, name, itertools.count()
         self.config = {"bootstrap.servers": rig.bootstrap, "enable.idempotence": True, "log_level": 2}
         # By topic: when each value was acknowledged or committed.
         self.acknowledged, self.aborted = {topic: {} for topic in topics}, set()
         self.is_running = True
-        self.threads = [threading.Thread(target=work, daemon=True) for work in (self.write, self.transact)]
+        self.threads = [threading.Thread(target=work, daemon=True) for work in [self.write, *[self.transact] * has_transactions]]
         for thread in self.threads:
             thread.start()
 

@@ -1,6 +1,14 @@
 #!/usr/bin/env bash
 # Tiered storage and restores against a real MinIO. Needs a build with the feature s3, micromamba and a JDK.
-# usage: run.sh FOLDER [access] [faults] [restore] [late] [kafka] [full] [--rounds N]     (default: the first four; full needs root)
+# usage: run.sh FOLDER [PART...] [--rounds N] [--objects N]
+#
+#   access faults restore late           the default
+#   kafka                                compares with a tiered Kafka
+#   full                                 a full disk; needs root
+#   protected                            Object Lock and server-side encryption
+#   throttled slow-line paged            a store or a line that pushes back
+#   partial-copy lost-disk clean-stop    recovery uses every good copy
+#   web-identity large                   against mocks: temporary keys, and a million objects
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 . "$here/../../harness/suite.sh"

@@ -17,6 +17,11 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 
 from rig import PATIENCE_S, TIERED, Load, Rig, expect
 from servers import Failed, until
+import large
+import limits
+import recovery
+import stores
+import web_identity
 import with_kafka
 
 LOSS_MAX_S = 10
@@ -250,7 +255,10 @@ def full(arguments, base):
         until(is_relieved, "records are evicted", PATIENCE_S, pause_s=0.01)
 
 
-PARTS = {"access": access, "full": full, "faults": faults, "restore": restore, "late": late, "kafka": with_kafka.compare}
+PARTS = {"access": access, "full": full, "faults": faults, "restore": restore, "late": late, "kafka": with_kafka.compare,
+         "ceph": stores.on_ceph, "protected": stores.on_minio, "web-identity": web_identity.check, "large": large.check,
+         "throttled": limits.throttled, "slow-line": limits.slow_line, "paged": limits.paged,
+         "partial-copy": recovery.partial_copy, "lost-disk": recovery.lost_disk, "clean-stop": recovery.clean_stop}
 
 
 def main():
@@ -258,6 +266,7 @@ def main():
     parser.add_argument("ottla")
     parser.add_argument("parts", nargs="*", help=", ".join(PARTS))
     parser.add_argument("--rounds", type=int, default=len(FAULTS), help="of the part `faults`")
+    parser.add_argument("--objects", type=int, default=1_000_000, help="of the part `large`")
     arguments = parser.parse_args()
     for name in arguments.parts or ["access", "faults", "restore", "late"]:
         base = tempfile.mkdtemp(prefix="ottla-bucket-")
