@@ -9,10 +9,13 @@ pub enum BucketError {
     /// The store or the coordinators do not answer, or refuse. A write may have happened.
     #[error("{0}")]
     Unavailable(String),
-    /// The store or the line pushes back. [`crate::bucket::Bucket`] repeats such a request, and
-    /// never returns this.
+    /// A request has stalled, or met a failure that may pass. [`crate::bucket::Bucket`] repeats it,
+    /// and returns neither this nor the next.
     #[error("{0}")]
     Transient(String),
+    /// The store works, and asks for fewer requests.
+    #[error("{0}")]
+    Throttled(String),
     /// A leader or a pointer has changed meanwhile. The next attempt sees that.
     #[error("the partition has changed meanwhile")]
     Outdated,

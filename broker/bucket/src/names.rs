@@ -3,8 +3,6 @@
 
 use ottla_common::types::TopicId;
 
-use crate::store::Listed;
-
 pub const TOPICS: &str = "topics/";
 pub const TAILS: &str = "tails/";
 pub const TREE: &str = "tree/";
@@ -32,13 +30,6 @@ impl PartitionKey {
 
     pub fn manifest(self, name: &str) -> String {
         self.manifests() + name
-    }
-
-    /// The names of its manifests in a sorted listing, the highest rank last.
-    pub(crate) fn manifests_among(self, listed: &[Listed]) -> Vec<String> {
-        let prefix = self.manifests();
-        let names = listed.iter().filter_map(|object| object.key.strip_prefix(&prefix));
-        names.filter(|name| Rank::of(name).is_some()).map(str::to_owned).collect()
     }
 
     pub(crate) fn object(self, generation: i32, offset: i64, nonce: u64, kind: &str) -> String {

@@ -99,6 +99,12 @@ pub(crate) async fn load_manifest_with_holes(
     manifest.flaw().map_or(Ok((manifest, loss)), |flaw| Err(BucketError::damaged(&object, flaw)))
 }
 
+/// Fails unless the extent's object is there, and long enough.
+pub(crate) async fn check_size(bucket: &Bucket, extent: &Extent) -> Result<(), BucketError> {
+    let end = extent.end_position();
+    bucket.get(&extent.object, Some(end.saturating_sub(1)..end)).await.map(drop)
+}
+
 pub(crate) async fn load_index(bucket: &Bucket, of: &Extent) -> Result<PieceIndex, BucketError> {
     if of.is_gap() {
         return Ok(PieceIndex::default());

@@ -4,21 +4,21 @@
 
 mod copies;
 pub(crate) mod gaps;
+pub mod refill;
 pub mod salvage;
 
 use std::ops::Range;
 
 use self::copies::Copies;
-use crate::archiver::writer::manifest_names;
+use crate::archiver::writer::{manifest_names, manifests_among};
 use crate::bucket::{Bucket, try_each};
 use crate::error::BucketError;
 use crate::format::manifest::{Extent, Manifest};
 use crate::format::tail::TailEntry;
 use crate::names::{PartitionKey, Rank};
-use crate::reader::load_manifest_with_holes;
+use crate::reader::{check_size, load_manifest_with_holes};
 use crate::store::{Call, Listed};
 use crate::tails::{self, Promise, Tail};
-use crate::verify::check_size;
 
 /// A running leader may replace the manifest, and delete its objects, during an attempt.
 const ATTEMPTS_MAX: usize = 3;
@@ -101,7 +101,7 @@ struct Search<'a> {
 
 impl Search<'_> {
     async fn run(&self) -> Result<Assembled, BucketError> {
-        let mut names = self.key.manifests_among(self.listed);
+        let mut names = manifests_among(self.key, self.listed);
         let newest = names.last().and_then(|name| Rank::of(name));
         let mut damage = Vec::new();
         let stored = self.pop_readable(&mut names, &mut damage).await?;

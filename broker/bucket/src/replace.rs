@@ -7,13 +7,14 @@ use ottla_common::cluster_tree::{BucketOwner, RemoteLog};
 use ottla_common::coordination::client::Client;
 use serde::Serialize;
 
+use crate::archiver::writer::manifests_among;
 use crate::bucket::{Bucket, try_each};
 use crate::error::BucketError;
 use crate::names::PartitionKey;
 use crate::owners;
 use crate::restore::topic::present;
+use crate::restore::topic_name;
 use crate::store::Call;
-use crate::verify::topic_name;
 
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Replacement {
@@ -53,7 +54,7 @@ pub async fn replace(
         let key = PartitionKey { topic_id: pointer.topic_id, partition: pointer.partition };
         jobs.push(Box::pin(async move {
             let listed = bucket.list(&key.prefix()).await?;
-            let is_lost = !key.manifests_among(&listed).contains(name);
+            let is_lost = !manifests_among(key, &listed).contains(name);
             Ok(is_lost.then_some((pointer, node.node_version, listed.is_empty())))
         }));
     }

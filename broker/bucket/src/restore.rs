@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use ottla_common::coordination::protocol::{Acl, CreateMode, Op, SnapshotNode, Stat};
 use ottla_common::quantities::count_of;
-use ottla_common::types::{BrokerId, Zxid, is_internal_name};
+use ottla_common::types::{BrokerId, TopicId, Zxid, is_internal_name};
 use ottla_metadata::image::MetadataImage;
 use serde::Serialize;
 
@@ -142,6 +142,12 @@ pub fn image_of(nodes: &Nodes) -> MetadataImage {
         stat,
     };
     MetadataImage::from_snapshot(Zxid(1), &nodes.iter().map(node).collect::<Vec<_>>()).0
+}
+
+/// The name of a topic that exists, or is in the trash.
+pub(crate) fn topic_name(image: &MetadataImage, id: TopicId) -> Option<String> {
+    let live = image.topic_by_id(id).map(|topic| topic.name.to_string());
+    live.or_else(|| Some(image.trash.get(&id)?.value.name.clone()))
 }
 
 /// Describes what a partition lacks.

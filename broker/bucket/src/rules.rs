@@ -156,13 +156,15 @@ pub fn has_hole(manifest: &Manifest, log: &LocalLog) -> bool {
     log.whole_from > manifest.start_offset.max(log.start)
 }
 
-/// Whether a restore would have no use for a piece of a tail: the manifest has its records, or an
-/// unclean election has given them up.
+/// Whether a restore would have no use for a piece of a tail: the manifest has its records and its
+/// start, or an unclean election has given them up.
 pub fn is_superseded(entry: &TailEntry, pointer: &RemoteLog, unclean_epoch: i32) -> bool {
     let is_given_up = entry.leader_epoch < unclean_epoch;
+    let is_covered = entry.piece.end_offset <= pointer.end_offset
+        && entry.log_start_offset <= pointer.start_offset;
     pointer.manifest.is_some()
         && pointer.leader_epoch >= unclean_epoch
-        && (is_given_up || entry.piece.end_offset <= pointer.end_offset)
+        && (is_given_up || is_covered)
 }
 
 #[cfg(test)]

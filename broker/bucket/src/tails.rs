@@ -1,11 +1,12 @@
 //! Reads the directories of tails, and continues a manifest with their pieces.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use crate::bucket::{Bucket, try_each};
 use crate::error::BucketError;
 use crate::format::manifest::Manifest;
 use crate::format::tail::{BackedUp, Behind, TailDirectory, TailEntry};
+use crate::limits::REQUESTS_AT_ONCE;
 use crate::names::{PartitionKey, TAILS, TailName};
 use crate::store::{Call, Listed};
 
@@ -25,28 +26,61 @@ pub async fn list(bucket: &Bucket) -> Result<Vec<(Listed, TailName)>, BucketErro
 
 /// The tails that could be read, and what is wrong with the others. One that has been deleted since
 /// it was listed is neither.
+///
+/// Each round repeats all promises and settings. Only the newest are kept, to bound the memory.
 pub async fn load(
     bucket: &Bucket,
-    names: Vec<(Listed, TailName)>,
+    mut names: Vec<(Listed, TailName)>,
 ) -> Result<(Vec<Tail>, Vec<BucketError>), BucketError> {
-    let mut jobs: Vec<Call<'_, Result<Tail, BucketError>>> = Vec::new();
-    for (Listed { key, bytes }, name) in names {
-        jobs.push(Box::pin(async move {
-            match bucket.load(&key, Some(0..name.directory_bytes)).await {
-                Err(error) if error.is_loss() => Ok(Err(error)),
-                directory => Ok(Ok(Tail { key, bytes, name, directory: directory? })),
-            }
-        }));
-    }
     let (mut tails, mut damaged) = (Vec::new(), Vec::new());
-    for loaded in try_each(jobs).await? {
-        match loaded {
-            Ok(tail) => tails.push(tail),
-            Err(BucketError::Missing(_)) => {}
-            Err(error) => damaged.push(error),
+    let mut newest = Newest::default();
+    while !names.is_empty() {
+        let mut jobs: Vec<Call<'_, Result<Tail, BucketError>>> = Vec::new();
+        let from = names.len().saturating_sub(4 * REQUESTS_AT_ONCE);
+        for (Listed { key, bytes }, name) in names.drain(from..).rev() {
+            jobs.push(Box::pin(async move {
+                match bucket.load(&key, Some(0..name.directory_bytes)).await {
+                    Err(error) if error.is_loss() => Ok(Err(error)),
+                    directory => Ok(Ok(Tail { key, bytes, name, directory: directory? })),
+                }
+            }));
+        }
+        for loaded in try_each(jobs).await? {
+            match loaded {
+                Ok(tail) => tails.push(newest.without_outdated(tail)),
+                Err(BucketError::Missing(_)) => {}
+                Err(error) => damaged.push(error),
+            }
         }
     }
+    tails.reverse();
     Ok((tails, damaged))
+}
+
+/// What later tails have said.
+#[derive(Default)]
+struct Newest {
+    /// The leader epoch and the time of each partition's promise.
+    promises: HashMap<PartitionKey, (i32, Option<i64>)>,
+    /// By broker and incarnation.
+    settings: HashSet<(i32, u32)>,
+}
+
+impl Newest {
+    fn without_outdated(&mut self, mut tail: Tail) -> Tail {
+        let TailDirectory { incarnation, complete_at_ms, led, settings, .. } = &mut tail.directory;
+        settings.take_if(|_| !self.settings.insert((tail.name.broker_id, *incarnation)));
+        led.retain(|&topic_id, partitions| {
+            partitions.retain(|&BackedUp(partition, leader_epoch, _)| {
+                let own = (leader_epoch, *complete_at_ms);
+                let best = self.promises.entry(PartitionKey { topic_id, partition }).or_insert(own);
+                *best = own.max(*best);
+                *best == own
+            });
+            !partitions.is_empty()
+        });
+        tail
+    }
 }
 
 pub type TailPieces<'a> = Vec<(&'a Tail, &'a TailEntry)>;
@@ -122,9 +156,21 @@ pub fn promises(tails: &[Tail]) -> HashMap<PartitionKey, Promise> {
     newest
 }
 
-/// The last unclean election that any of them knows.
+/// The last unclean election that any of them knows or shows. A leader that has begun to write
+/// where an earlier one had uploaded records has given those up, however it was elected.
 pub(crate) fn unclean_epoch(manifest: &Manifest, pieces: &[(&Tail, &TailEntry)]) -> i32 {
-    pieces.iter().map(|(_, entry)| entry.unclean_epoch).fold(manifest.unclean_epoch, i32::max)
+    let entries = pieces.iter().map(|(_, entry)| *entry);
+    let mut ends = HashMap::new();
+    for entry in entries.clone() {
+        let end = ends.entry(entry.leader_epoch).or_insert(0);
+        *end = entry.piece.end_offset.max(*end);
+    }
+    let starts = entries.clone().flat_map(|entry| &entry.piece.epochs).chain(&manifest.epochs);
+    let overwriting = starts.filter(|start| {
+        ends.iter().any(|(epoch, end)| *epoch < start.epoch && *end > start.offset)
+    });
+    let known = entries.map(|entry| entry.unclean_epoch);
+    known.chain(overwriting.map(|start| start.epoch)).fold(manifest.unclean_epoch, i32::max)
 }
 
 /// Appends the pieces that continue the manifest. All leaders since the last unclean election have
@@ -152,6 +198,7 @@ mod tests {
     use ottla_common::types::Uuid;
 
     use super::*;
+    use crate::format::piece::{EpochStart, PieceSummary};
 
     const KEY: PartitionKey = PartitionKey { topic_id: Uuid([7; 16]), partition: 0 };
 
@@ -164,6 +211,23 @@ mod tests {
         let name = TailName { written_at_ms: at_ms, broker_id, directory_bytes: 0 };
         let directory = crate::format::unwrap("tail", &crate::format::wrap(&directory)).unwrap();
         Tail { key: name.key(0), bytes: 0, name, directory }
+    }
+
+    #[test]
+    fn a_later_leader_s_records_replace_those_at_the_same_offsets() {
+        let tail = round(1, 0, &[]);
+        let entry = |leader_epoch: i32, starts: &[(i32, i64)], end_offset: i64| {
+            let epochs = starts.iter().map(|&(epoch, offset)| EpochStart { epoch, offset });
+            let piece = PieceSummary { end_offset, epochs: epochs.collect(), ..Default::default() };
+            TailEntry { leader_epoch, unclean_epoch: -1, piece, ..TailEntry::default() }
+        };
+        let earlier = entry(0, &[(0, 0)], 50);
+        for (later, end) in [(entry(2, &[(0, 0), (2, 40)], 45), 45), (entry(2, &[(0, 0)], 45), 50)]
+        {
+            let mut manifest = Manifest::empty(KEY, 0);
+            extend(&mut manifest, &[(&tail, &earlier), (&tail, &later)]);
+            assert_eq!(manifest.end_offset, end);
+        }
     }
 
     #[test]

@@ -10,17 +10,16 @@ use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use ottla_common::cluster_tree::{RemoteLog, TreePath};
 use ottla_common::coordination::client::Client;
-use ottla_common::types::TopicId;
-use ottla_metadata::image::MetadataImage;
 use serde::Serialize;
 
 use self::partition::{Checked, PartitionCheck};
 use crate::bucket::{Bucket, each, try_each};
 use crate::error::BucketError;
-use crate::format::manifest::{Extent, Manifest};
+use crate::format::manifest::Manifest;
 use crate::limits::REQUESTS_AT_ONCE;
 use crate::names::{PartitionKey, TOPICS};
-use crate::restore::{image_of, load_tree};
+use crate::reader::check_size;
+use crate::restore::{image_of, load_tree, topic_name};
 use crate::store::Call;
 use crate::tails;
 
@@ -139,12 +138,6 @@ pub async fn verify(
     Ok(report)
 }
 
-/// The name of a topic that exists, or is in the trash.
-pub(crate) fn topic_name(image: &MetadataImage, id: TopicId) -> Option<String> {
-    let live = image.topic_by_id(id).map(|topic| topic.name.to_string());
-    live.or_else(|| Some(image.trash.get(&id)?.value.name.clone()))
-}
-
 /// Checks each partition as soon as one listing of all has passed it, and then those that are
 /// `expected` and have no objects. `None` stands for one that `check` has declined.
 async fn check_all<'a>(
@@ -223,10 +216,4 @@ pub async fn check_present(
         try_each(jobs.collect()).await?;
     }
     Ok(())
-}
-
-/// Fails unless the extent's object is there, and long enough.
-pub(crate) async fn check_size(bucket: &Bucket, extent: &Extent) -> Result<(), BucketError> {
-    let end = extent.end_position();
-    bucket.get(&extent.object, Some(end.saturating_sub(1)..end)).await.map(drop)
 }

@@ -4,12 +4,12 @@
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use ottla_common::cluster_tree::ConfigKind;
+use ottla_common::cluster_tree::{ConfigKind, RestoredSettings};
 use ottla_common::types::BrokerId;
 
 use crate::config::broker::UsableOverrides;
 use crate::config::group_bounds::capped;
-use crate::config::restored::keep_records;
+use crate::config::restored::{keep_records, keep_trash_and_offsets};
 use crate::config::{BrokerConfig, BrokerLayers, Overrides, TopicConfig};
 use crate::image::MetadataImage;
 
@@ -27,6 +27,7 @@ pub struct EffectiveConfig {
     /// As they are stored.
     own: Arc<Overrides>,
     all: Arc<Overrides>,
+    restored: Option<Arc<RestoredSettings>>,
 }
 
 impl EffectiveConfig {
@@ -70,7 +71,13 @@ impl DynamicConfig {
     pub fn new(started_with: Arc<BrokerConfig>) -> Self {
         let config = BrokerConfig::clone(&started_with);
         let usable = UsableOverrides::default();
-        let first = EffectiveConfig { config, usable, own: Arc::default(), all: Arc::default() };
+        let first = EffectiveConfig {
+            config,
+            usable,
+            own: Arc::default(),
+            all: Arc::default(),
+            restored: None,
+        };
         Self { started_with, last: Arc::new(ArcSwap::from_pointee(first)) }
     }
 
@@ -84,12 +91,17 @@ impl DynamicConfig {
         let all = image.default_broker_overrides();
         let last = self.last.load_full();
         // Images share unchanged overrides, so this usually compares pointers.
-        if last.own == own && last.all == all {
+        if last.own == own && last.all == all && last.restored == image.remote.restored_settings {
             return last;
         }
         let usable = self.started_with.usable(&own, &all);
-        let config = self.started_with.with_usable(&usable);
-        let next = Arc::new(EffectiveConfig { config, usable, own, all });
+        let mut config = self.started_with.with_usable(&usable);
+        let restored = image.remote.restored_settings.clone();
+        let layers = self.started_with.layers(&usable.own, &usable.all);
+        for lost in restored.iter().flat_map(|all| all.files_for(self.started_with.broker_id.0)) {
+            keep_trash_and_offsets(&mut config, &layers, lost);
+        }
+        let next = Arc::new(EffectiveConfig { config, usable, own, all, restored });
         self.last.store(next.clone());
         next
     }

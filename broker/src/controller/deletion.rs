@@ -17,7 +17,6 @@ use ottla_common::coordination::client::CoordinationClientError;
 use ottla_common::coordination::protocol::{CoordinationError, NODE_DATA_SIZE_MAX, Op};
 use ottla_common::types::{BrokerId, TopicId};
 use ottla_metadata::config::broker::LogsConfig;
-use ottla_metadata::config::restored;
 use ottla_metadata::image::{MetadataImage, PartitionImage, TopicImage};
 use tracing::{info, warn};
 
@@ -42,8 +41,7 @@ const DISCARD_TIMEOUT: Duration = Duration::from_secs(10);
 /// `log.trash.retention.ms`, but without a limit while a longer time may have been lost with the
 /// configs, or a restored tree may take a topic for deleted that is in use again.
 pub(crate) fn trash_retention_ms(config: &LogsConfig, image: &MetadataImage) -> i64 {
-    let least_ms = restored::trash_retention_ms(image.remote.restored_settings.as_deref());
-    if image.flaws.affect_all() { i64::MAX } else { config.log_trash_retention_ms.max(least_ms) }
+    if image.flaws.affect_all() { i64::MAX } else { config.log_trash_retention_ms }
 }
 
 impl ClusterAdmin {

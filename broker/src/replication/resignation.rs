@@ -274,6 +274,17 @@ impl Resignation {
         if !outdated.is_empty() {
             self.leave_outdated(&promised, |name| kept.is_in(name, &outdated), loss).await?;
         }
+        if image.remote.owner.is_some() {
+            let may_lack_end = |name: &TopicPartition| {
+                let missing = kept.logs.get(name).map(|kept| kept.log.missing_offsets());
+                kept.is_in(name, &outdated)
+                    || missing.iter().flatten().any(|range| range.first == range.next)
+            };
+            self.mark_unclean(those(&|promise| {
+                promise.is_alone && may_lack_end(&promise.partition)
+            }))
+            .await?;
+        }
         let unreadable = those(&|promise| promise.found == Found::Unreadable);
         if !unreadable.is_empty() {
             let count = unreadable.len();
@@ -368,12 +379,39 @@ impl Resignation {
             without_other_replicas = alone.len(),
             "a log directory is older than when this broker used it last, such as a restored \
              backup: leaving the ISRs of its partitions, so that newer replicas lead. Partitions \
-             without another replica are served as they are, without the records written since. A \
-             partition without a leader then needs its newest replica back, or \
-             \"ottla topics elect --unclean\""
+             without another replica are served as they are, without the records written since, \
+             unless a bucket has them. A partition without a leader then needs its newest replica \
+             back, or \"ottla topics elect --unclean\""
         );
         let shared = shared.into_iter().map(|promise| promise.partition.clone());
         self.leave_awaiting(shared.collect(), loss).await
+    }
+
+    /// Makes the next election of these partitions count as unclean, so that their only replicas
+    /// take the records that they lack from the backup.
+    async fn mark_unclean(
+        &self,
+        partitions: Vec<TopicPartition>,
+    ) -> Result<(), CoordinationClientError> {
+        let mark = async |name: TopicPartition| {
+            let path = PartitionState::path(&name.topic, name.partition);
+            while let Some((data, stat)) = self.client.get(&path).await?
+                && let Ok(mut state) = PartitionState::decode(&data)
+            {
+                state.unclean_epoch = Some(state.leader_epoch + 1);
+                match self.client.set(&path, state.encode(), Some(stat.version)).await {
+                    Err(error)
+                        if matches!(
+                            error.refusal(),
+                            Some(CoordinationError::BadVersion { .. })
+                        ) => {}
+                    written => return written.map(drop),
+                }
+            }
+            Ok(())
+        };
+        let marking = partitions.into_iter().map(|name| Ok(mark(name)));
+        stream::iter(marking).try_buffer_unordered(WRITES_UNDER_WAY_MAX).try_collect().await
     }
 
     /// Truncates logs with missing records, if another replica has them, so that they are fetched

@@ -12,14 +12,15 @@ use ottla_bucket::archiver::{LedLog as _, read_piece};
 use ottla_bucket::error::BucketError;
 use ottla_bucket::format::tail::{BackedUp, Behind, TailBuilder, TailEntry};
 use ottla_bucket::names::PartitionKey;
+use ottla_bucket::rules;
 use ottla_common::clock::{monotonic_ms, wall_time_ms};
 use ottla_common::tasks;
 use ottla_common::types::Uuid;
 use ottla_metadata::config::restored::data_settings;
 use ottla_storage::log::tier::RetentionLimits;
 use parking_lot::Mutex;
-use tokio::task::JoinHandle;
 use tokio::time::MissedTickBehavior;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::led::Led;
 use super::service::{Ownership, Service};
@@ -66,7 +67,7 @@ impl Cursor {
 pub(super) struct Backup {
     service: Arc<Service>,
     /// Locked for a whole round.
-    cursors: tokio::sync::Mutex<HashMap<PartitionKey, Cursor>>,
+    cursors: tokio::sync::Mutex<Cursors>,
     complete_at_ms: Mutex<Option<u64>>,
     is_failing: AtomicBool,
 }
@@ -105,23 +106,35 @@ struct Tails<'a> {
     service: &'a Service,
     incarnation: u32,
     open: TailBuilder,
-    sent: Vec<JoinHandle<Result<(), BucketError>>>,
+    /// Where the partitions in the open tail will be.
+    moved: Cursors,
+    sent: Vec<AbortOnDropHandle<Result<Cursors, BucketError>>>,
+    /// They move with each tail that arrives, so that a round that fails is not repeated whole.
+    cursors: &'a mut Cursors,
+}
+
+type Cursors = HashMap<PartitionKey, Cursor>;
+
+/// The key and the content.
+fn sealed(mut tail: TailBuilder, service: &Service, incarnation: u32) -> (String, Bytes) {
+    tail.directory.incarnation = incarnation;
+    tail.directory.interval_ms = service.config.backup_interval_ms;
+    tail.finish(service.broker_id.0, wall_time_ms(), fastrand::u64(..))
 }
 
 impl Tails<'_> {
     async fn send(&mut self) -> Result<(), BucketError> {
-        let (mut tail, service) = (std::mem::take(&mut self.open), self.service);
-        tail.directory.incarnation = self.incarnation;
-        tail.directory.interval_ms = service.config.backup_interval_ms;
-        let (key, content) = tail.finish(service.broker_id.0, wall_time_ms(), fastrand::u64(..));
-        let bucket = service.bucket.clone();
-        self.sent.push(tasks::spawn(async move { bucket.put(&key, content).await }));
+        let (key, content) = sealed(std::mem::take(&mut self.open), self.service, self.incarnation);
+        let bucket = self.service.bucket.clone();
+        let moved = std::mem::take(&mut self.moved);
+        let upload = async move { bucket.put(&key, content).await.map(|()| moved) };
+        self.sent.push(AbortOnDropHandle::new(tasks::spawn(upload)));
         self.wait(TAILS_IN_FLIGHT_MAX - 1).await
     }
 
     async fn wait(&mut self, left: usize) -> Result<(), BucketError> {
         while self.sent.len() > left {
-            self.sent.remove(0).await.map_err(|_| BucketError::Outdated)??;
+            self.cursors.extend(self.sent.remove(0).await.map_err(|_| BucketError::Outdated)??);
         }
         Ok(())
     }
@@ -144,7 +157,22 @@ impl Backup {
         loop {
             self.service.until_owned().await;
             rounds.tick().await;
-            self.round().await;
+            tokio::select! {
+                () = self.round() => {}
+                () = self.show_life(rounds.period()) => {}
+            }
+        }
+    }
+
+    /// A round on a slow line takes minutes, in which a restore must not take this broker for dead.
+    async fn show_life(&self, interval: Duration) {
+        loop {
+            tokio::time::sleep(interval / 2).await;
+            if let Some(Ownership { incarnation, .. }) = self.service.ownership() {
+                let (key, content) = sealed(TailBuilder::default(), &self.service, incarnation);
+                // The round reports a bucket that fails.
+                _ = self.service.bucket.put(&key, content).await;
+            }
         }
     }
 
@@ -194,8 +222,8 @@ impl Backup {
         if led.iter().filter(|duty| duty.partition.flush_committed()).count() > 0 {
             tokio::time::sleep(FLUSH_WAIT).await;
         }
-        let mut tails =
-            Tails { service, incarnation, open: TailBuilder::default(), sent: Vec::new() };
+        let (open, moved, sent) = Default::default();
+        let mut tails = Tails { service, incarnation, open, moved, sent, cursors: &mut cursors };
         let (mut next, mut behind) = (HashMap::with_capacity(led.len()), Vec::new());
         let mut left = 0;
         let mut complete_at_ms = Some(now.monotonic_ms);
@@ -203,19 +231,23 @@ impl Backup {
             let Duty { partition, leader_epoch, high_watermark, has_resigned } = *duty;
             let key = partition.key();
             let first = Cursor { owner, leader_epoch, offset: 0, complete_at: None, mark: None };
-            let known = cursors.get(&key).filter(|cursor| cursor.leader_epoch == leader_epoch);
+            let known =
+                tails.cursors.get(&key).filter(|cursor| cursor.leader_epoch == leader_epoch);
             let mut cursor = known.copied().unwrap_or(first);
             if has_resigned && cursor.offset >= high_watermark {
                 partition.forget_resignation(leader_epoch);
                 continue;
             }
             cursor.offset = add(&mut tails, duty, cursor, backlog_bytes_max).await;
+            tails.moved.insert(key, cursor);
             if tails.open.bytes() >= TAIL_BYTES {
                 tails.send().await?;
             }
             cursor.reached(high_watermark, now);
             next.insert(key, cursor);
-            left += (high_watermark - cursor.offset).max(0);
+            if service.uploads(partition) {
+                left += (high_watermark - cursor.offset).max(0);
+            }
             if has_resigned {
                 continue;
             }
@@ -257,13 +289,16 @@ async fn add(tails: &mut Tails<'_>, duty: &Duty<'_>, cursor: Cursor, backlog_max
     let (pointers, retention) = (&service.pointers, RetentionLimits::default());
     let led = Led { partition, leader_epoch, pointers, retention, may_resign: duty.has_resigned };
     let (Some(state), pointer) = (led.state(), partition.pointer()) else { return cursor.offset };
+    // A log's start that has moved because segments were lost is no trim.
+    let log_start_offset =
+        rules::log_start(state.start, state.is_evicted, pointer.as_deref()).unwrap_or(0);
     let uploaded = pointer.filter(|pointer| pointer.manifest.is_some());
     // The manifest may have records that this leader has not, until it has written its own.
     if uploaded.as_ref().is_some_and(|pointer| pointer.leader_epoch < state.unclean_epoch) {
         return cursor.offset;
     }
-    let log_start_offset = partition.log_start_offset();
-    let from = cursor.offset.max(uploaded.map_or(0, |it| it.end_offset)).max(log_start_offset);
+    let from =
+        cursor.offset.max(uploaded.map_or(0, |it| it.end_offset)).max(partition.log_start_offset());
     // Behind the cleaner, a piece might lack the tombstone for a value that the bucket has.
     let can_follow = service.uploads(partition)
         && !partition.is_stalled()

@@ -147,6 +147,19 @@ fn report(service: &Service, jobs: &HashMap<PartitionKey, Arc<Job>>) {
     service.note("brokers", lacking);
 }
 
+/// Names a hole in a leader's log that the bucket does not have.
+fn hidden_records(partition: &Partition) -> Option<BucketError> {
+    let pointer = partition.pointer()?;
+    let offset = partition.first_lost_offset(pointer.start_offset)?;
+    let is_skipped = offset >= partition.figures().offsets.start || !partition.has_remote_part();
+    (is_skipped && offset < pointer.end_offset).then(|| {
+        BucketError::Refused(format!(
+            "the log has lost records at offset {offset}, and consumers skip them. \"ottla bucket \
+             restore-topic\" copies the topic with them"
+        ))
+    })
+}
+
 impl Job {
     fn new(partition: Arc<Partition>) -> Arc<Self> {
         let (archiving, downloading, failures) = Default::default();
@@ -157,7 +170,10 @@ impl Job {
     fn given_up_until(&self) -> Option<i64> {
         let partition = &self.partition;
         let is_due = partition.pointer()?.is_given_up() && partition.has_remote_part();
-        (is_due && partition.is_leader()).then(|| partition.figures().offsets.start)
+        // Only once the leader has not found them: its bucket may not be the one that was meant.
+        let has_sought =
+            matches!(self.failures.lock()[Work::Uploads as usize], Some(BucketError::Refused(_)));
+        (is_due && has_sought && partition.is_leader()).then(|| partition.figures().offsets.start)
     }
 
     fn note(&self, work: Work, result: Result<(), BucketError>) {
@@ -295,7 +311,10 @@ impl Job {
         let hold = partition.hold_tombstones_for_upload();
         let has_more = archiver.round(&led, round).await?;
         drop(hold);
-        self.note(Work::Objects, archiver.loss(&led).map_or(Ok(()), Err));
+        self.note(
+            Work::Objects,
+            archiver.loss(&led).or_else(|| hidden_records(partition)).map_or(Ok(()), Err),
+        );
         let Some(committed) = archiver.committed() else { return Ok(has_more) };
         partition.note_manifest(committed);
         match partition.first_lost_offset(committed.manifest.end_offset).filter(|_| policy.uploads)

@@ -1,6 +1,6 @@
 //! Takes the newest records from the backup for the replicas that were elected uncleanly or with a
-//! damaged log, and then lets them lead. While the bucket fails, they wait, unless their topic
-//! permits the loss.
+//! damaged log, and then lets them lead. While the bucket fails, an unclean leader waits, unless
+//! its topic permits the loss: it would give the offsets of those records out again.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -10,12 +10,13 @@ use futures_util::future::{BoxFuture, join_all};
 use ottla_bucket::error::BucketError;
 use ottla_bucket::limits::UPLOADS_MAX;
 use ottla_bucket::names::PartitionKey;
-use ottla_bucket::recovery::salvage::{Elected, salvage};
+use ottla_bucket::recovery::salvage::{Elected, Salvaged, salvage};
 use ottla_bucket::tails::{self, Promise, Tail, TailPieces};
 use ottla_common::cluster_tree::RemoteLog;
+use ottla_common::tasks;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
-use tracing::warn;
+use tracing::{info, warn};
 
 use super::service::Service;
 use crate::replication::partition::Partition;
@@ -25,7 +26,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const GATHERING: Duration = Duration::from_millis(50);
 /// How long a broker that has just started waits for the first check of its bucket.
 const OWNERSHIP_TIMEOUT: Duration = Duration::from_secs(3);
-/// With `unclean.leader.election.enable`, a replica leads after failures for so long.
+/// A replica that need not wait leads after failures for so long.
 const FAILING_MAX: Duration = Duration::from_secs(5);
 
 /// With the leader epoch of its election.
@@ -55,10 +56,11 @@ pub(super) async fn run(service: Arc<Service>) {
             if error == BucketError::Outdated {
                 continue;
             }
-            if partition.allows_loss() && since.elapsed() >= FAILING_MAX {
+            let must_wait = partition.is_newly_unclean() && !partition.allows_loss();
+            if !must_wait && since.elapsed() >= FAILING_MAX {
                 warn!(partition = %name, %error, "leading without the backup's newest records");
                 release(&service, &partition, leader_epoch);
-            } else if first.is_none() {
+            } else if must_wait && first.is_none() {
                 first = Some(format!(
                     "{name} waits for its newest records from the backup: {error}. With \
                      unclean.leader.election.enable=true, the topic gives them up"
@@ -79,7 +81,7 @@ async fn round(service: &Service) -> Vec<(Waiting, BucketError)> {
     let mut waiting: Vec<Waiting> = Vec::new();
     for partition in service.replicas.all() {
         match partition.awaited_epoch() {
-            Some(epoch) if service.uploads(&partition) => waiting.push((partition, epoch)),
+            Some(epoch) if service.is_backed_up(&partition) => waiting.push((partition, epoch)),
             Some(epoch) => release(service, &partition, epoch),
             None => {}
         }
@@ -120,7 +122,7 @@ async fn load_tails(service: &Service) -> Result<Vec<Tail>, BucketError> {
 
 async fn take_records(
     service: &Service,
-    partition: &Partition,
+    partition: &Arc<Partition>,
     leader_epoch: i32,
     pieces: TailPieces<'_>,
     promise: Option<&Promise>,
@@ -132,6 +134,7 @@ async fn take_records(
         key,
         log: partition.local_log(),
         epochs: partition.leader_epochs(),
+        lost_from: partition.first_lost_offset(0),
         pointer: known.as_deref(),
         confirm: &|| Box::pin(pointers.confirm(partition, leader_epoch)),
         object_bytes: service.config.object_bytes,
@@ -140,9 +143,17 @@ async fn take_records(
     if partition.awaited_epoch() != Some(leader_epoch) {
         return Err(BucketError::Outdated);
     }
-    if let Some(next) = salvage(&service.bucket, &elected, pieces, promise).await? {
+    let Salvaged { pointer, refill } = salvage(&service.bucket, &elected, pieces, promise).await?;
+    if let Some(next) = pointer {
         let next = |now: Option<&Arc<RemoteLog>>| (now == known.as_ref()).then(|| next.clone());
         pointers.write(partition, leader_epoch, &next).await?;
+    }
+    if let Some(refill) = refill {
+        info!(partition = %partition.topic_partition(), from = refill.from, "completing the log from the bucket");
+        let partition = partition.clone();
+        let refilled = tasks::spawn_blocking(move || partition.refill(leader_epoch, refill)).await;
+        let refilled = refilled.map_err(|_| BucketError::Outdated)?;
+        refilled.map_err(|error| BucketError::Unavailable(error.to_string()))?;
     }
     release(service, partition, leader_epoch);
     Ok(())

@@ -141,7 +141,9 @@ impl Service {
                 own.set(&key, sentence.as_str());
                 all.set(&key, sentence);
             }
-            None if own.clear(&key) & all.clear(&key) => info!(work, "the bucket works again"),
+            None if own.clear(&key) & all.clear(&key) => {
+                info!(work, "a problem with the bucket has ended")
+            }
             None => {}
         }
     }

@@ -119,8 +119,14 @@ async fn a_log_that_has_lost_a_segment_does_not_replace_its_backup() {
     let mut segments = files(&rig.brokers.folder(1).join(format!("0/{TOPIC}-0")));
     segments.retain(|path| path.extension().is_some_and(|it| it == "log"));
     std::fs::remove_file(&segments[segments.len() - 3]).unwrap();
+    // With its bucket, it would fill the hole before it leads.
+    let away = rig.folder.path().join("away");
+    std::fs::rename(rig.path(), &away).unwrap();
     rig.brokers.start_broker(1).await.unwrap();
     rig.reconnect().await;
+    until!(rig.leader_id().is_some());
+    std::fs::rename(&away, rig.path()).unwrap();
+    until!(rig.has_problem("consumers skip them").await);
     rig.alter("cleanup.policy=compact").await.unwrap();
     until!(rig.replica(1, TOPIC).is_some_and(|it| it.figures().offsets.cleaned > 60));
     let before = rig.first_object().await;

@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use ottla_bucket::bucket::Bucket;
 use ottla_bucket::replace::replace;
 use ottla_bucket::restore::cluster::{self, RestoreOptions};
 use ottla_bucket::restore::topic::{self, TopicRestore};
 use ottla_bucket::restore::{RestoredPartition, load_tree};
+use ottla_bucket::store::folder::FolderStore;
 use ottla_bucket::verify::verify;
 use ottla_client::admin::ElectionType;
 use ottla_client::producer::{Producer, ProducerOptions, ProducerRecord};
@@ -48,7 +50,7 @@ fn remove(paths: &[PathBuf]) {
     paths.iter().for_each(|path| std::fs::remove_file(path).unwrap());
 }
 
-async fn previewed(bucket: &std::sync::Arc<Bucket>) -> RestoredPartition {
+async fn previewed(bucket: &Arc<Bucket>) -> RestoredPartition {
     let report = cluster::preview(bucket, &RestoreOptions::default()).await.unwrap();
     report.partitions.into_iter().find(|partition| partition.topic == TOPIC).unwrap()
 }
@@ -99,19 +101,66 @@ async fn a_deleted_topic_that_no_disk_has_comes_back_from_tails() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_end_that_the_only_replica_has_lost_comes_back_from_tails() {
+async fn what_the_only_replica_has_lost_comes_back_from_the_bucket() {
     let mut rig = Rig::start(1, ONLY_TAILS).await;
+    rig.create(TOPIC, "retention.ms=-1 internal.segment.bytes=2000").await.unwrap();
+    rig.produce_transactions().await;
+    let folder = rig.brokers.folder(1).join(format!("0/{TOPIC}-0"));
+    let damages: [&dyn Fn(&[PathBuf]); 4] = [
+        &|segments| std::fs::write(segments.last().unwrap(), "").unwrap(),
+        &|segments| remove(&segments[1..2]),
+        &|segments| remove(&segments[..1]),
+        &|_| std::fs::remove_dir_all(&folder).unwrap(),
+    ];
+    for damage in damages {
+        rig.brokers.stop_broker(1).await.unwrap();
+        let mut segments = files(&folder);
+        segments.retain(|path| path.extension().is_some_and(|extension| extension == "log"));
+        damage(&segments);
+        start_again(&mut rig).await;
+        rig.produce(10).await;
+        rig.assert_whole().await;
+    }
+    rig.brokers.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_older_copy_of_the_only_disk_gets_the_newer_records_and_keeps_what_the_bucket_lacks() {
+    let mut rig = Rig::start(1, "").await;
     rig.create(TOPIC, "retention.ms=-1").await.unwrap();
-    rig.produce(10).await;
+    rig.produce(30).await;
+    until!(rig.pointer(TOPIC).is_some_and(|pointer| pointer.has_records()));
+    let oldest = rig.objects(&rig.first_object().await);
     rig.brokers.stop_broker(1).await.unwrap();
-    let segment = rig.brokers.folder(1).join(format!("0/{TOPIC}-0/{:020}.log", 0));
-    std::fs::File::options().write(true).open(segment).unwrap().set_len(1000).unwrap();
+    let older = files(&rig.brokers.folder(1)).into_iter();
+    let older: Vec<_> = older.map(|path| (std::fs::read(&path).unwrap(), path)).collect();
     start_again(&mut rig).await;
-    until!({
-        let _ = rig.admin.elect_leaders(ElectionType::Unclean, Some(&[first()])).await;
-        rig.leader_id().is_some()
-    });
+    rig.produce(3).await;
+    lose_disk(&mut rig).await;
+    for (content, path) in older {
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::write(path, content).unwrap();
+    }
+    remove(&oldest);
+    start_again(&mut rig).await;
     rig.produce(2).await;
+    rig.assert_whole().await;
+    until!(verify(&*rig.bucket().await, &[], true, None).await.unwrap().problems.is_empty());
+    rig.brokers.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn replacing_a_bucket_that_works_by_mistake_can_be_undone() {
+    let mut rig = Rig::start(1, "").await;
+    rig.create(TOPIC, TIERED).await.unwrap();
+    rig.produce(10).await;
+    rig.until_evicted().await;
+    let (own, tree, folder) = (rig.bucket().await, rig.tree().await, ottla_testing::folder());
+    let other = Bucket::new(Arc::new(FolderStore::new(folder.path().into())), own.cluster_id());
+    until!(replace(&other, &tree, true).await.is_ok());
+    until!(rig.has_problem("not the bucket that the cluster uses").await);
+    replace(&own, &tree, false).await.unwrap();
+    until!(rig.pointer(TOPIC).is_some_and(|pointer| pointer.has_records()));
     rig.assert_whole().await;
     rig.brokers.stop().await;
 }

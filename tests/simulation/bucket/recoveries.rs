@@ -10,7 +10,7 @@ use ottla_bucket::error::BucketError;
 use ottla_bucket::names::{Rank, TailName};
 use ottla_bucket::reader::{RemoteRead, RemoteReader};
 use ottla_bucket::recovery::assemble;
-use ottla_bucket::recovery::salvage::{Elected, salvage};
+use ottla_bucket::recovery::salvage::{Elected, Salvaged, salvage};
 use ottla_bucket::tails::{self, Promise, Tail};
 use ottla_common::cluster_tree::RemoteLog;
 use ottla_protocol::record_batch::batches;
@@ -42,7 +42,7 @@ pub(crate) async fn salvage_until_done(
     world: &World,
     elected: &Elected<'_>,
     uses_tails: bool,
-) -> Result<Option<RemoteLog>, String> {
+) -> Result<Salvaged, String> {
     let percent = world.faults.lock().percent;
     let all = load_tails(&world.plain).await.map_err(text)?;
     let pieces = tails::by_partition(&all).remove(&KEY).filter(|_| uses_tails).unwrap_or_default();

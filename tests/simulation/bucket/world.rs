@@ -15,6 +15,7 @@ use ottla_bucket::rules::{self, LocalLog, Policy};
 use ottla_bucket::store::Call;
 use ottla_common::cluster_tree::RemoteLog;
 use ottla_common::types::Uuid;
+use ottla_protocol::record_batch::batches;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
@@ -430,12 +431,14 @@ impl World {
             key: KEY,
             log: local_log(&self.followers[1], leader_epoch, leader_epoch),
             epochs: self.followers[1].epochs(),
+            lost_from: None,
             pointer: Some(&pointer),
             confirm: &|| Box::pin(std::future::ready(Ok(()))),
             object_bytes: 1000,
         };
         let uses_tails = self.mistake != Some(Mistake::UncleanLeaderIgnoresTails);
-        if let Some(next) = recoveries::salvage_until_done(self, &elected, uses_tails).await? {
+        let salvaged = recoveries::salvage_until_done(self, &elected, uses_tails).await?;
+        if let Some(next) = salvaged.pointer {
             let last = (next.end_offset - 1).max(0) as usize;
             let is_source = |log: &&Vec<Batch>| {
                 log.get(last).is_some_and(|batch| batch.epoch == next.last_epoch)
@@ -444,6 +447,17 @@ impl World {
                 self.lost_logs.iter().rfind(is_source).ok_or("no log had these records")?;
             let mut tree = self.tree.lock();
             (tree.pointer, tree.uploaded) = (Some(Arc::new(next)), source.clone());
+        }
+        // Half of them stand for those that would be too large.
+        if let Some(refill) = salvaged.refill.filter(|_| self.random.bool()) {
+            let log = &mut self.followers[1];
+            log.batches.truncate(refill.from as usize);
+            for found in refill.batches.into_iter().flat_map(batches).flatten() {
+                let mut all = self.lost_logs.iter().filter_map(|lost| lost.get(log.batches.len()));
+                let known = all.find(|batch| batch.bytes == found.bytes);
+                log.batches.push(known.ok_or("a refill has a record that no log had")?.clone());
+            }
+            log.high_watermark = log.end();
         }
         self.elect(true);
         // The deposed leader, which has the records, may have deleted its failed uploads.

@@ -8,14 +8,21 @@ use crate::format;
 use crate::format::manifest::{Manifest, Page};
 use crate::format::piece::PieceBuilder;
 use crate::names::{PartitionKey, Rank};
-use crate::store::Call;
+use crate::store::{Call, Listed};
 
 /// The highest rank last.
 pub async fn manifest_names(
     bucket: &Bucket,
     key: PartitionKey,
 ) -> Result<Vec<String>, BucketError> {
-    Ok(key.manifests_among(&bucket.list(&key.manifests()).await?))
+    Ok(manifests_among(key, &bucket.list(&key.manifests()).await?))
+}
+
+/// The same from a sorted listing of the partition's objects.
+pub(crate) fn manifests_among(key: PartitionKey, listed: &[Listed]) -> Vec<String> {
+    let prefix = key.manifests();
+    let names = listed.iter().filter_map(|object| object.key.strip_prefix(&prefix));
+    names.filter(|name| Rank::of(name).is_some()).map(str::to_owned).collect()
 }
 
 pub struct ManifestWriter {

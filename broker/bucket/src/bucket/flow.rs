@@ -13,6 +13,8 @@ use crate::store::Call;
 
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
+/// A store that refuses all requests while it scales gets at least so long.
+const THROTTLED_PATIENCE: Duration = Duration::from_secs(60);
 /// So many failures in a row are no outage yet, however long they take.
 const FAILURES_TOLERATED: u32 = 2;
 /// The failures of one request while others succeed.
@@ -82,7 +84,7 @@ impl Flow {
     /// for `patience`.
     pub(super) async fn run<'a, T>(
         &self,
-        patience: Duration,
+        mut patience: Duration,
         attempt: impl Fn() -> Call<'a, T>,
     ) -> Result<T, BucketError> {
         let began = Instant::now();
@@ -95,6 +97,10 @@ impl Flow {
             self.check_outage(began, patience)?;
             let cause = match attempt().await {
                 Err(BucketError::Transient(cause)) => cause,
+                Err(BucketError::Throttled(cause)) => {
+                    patience = patience.max(THROTTLED_PATIENCE);
+                    cause
+                }
                 answered => {
                     self.note_answer(&slot);
                     return answered;

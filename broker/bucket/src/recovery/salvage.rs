@@ -8,6 +8,7 @@ use std::sync::Arc;
 use ottla_common::cluster_tree::RemoteLog;
 use tracing::{info, warn};
 
+use super::refill::{self, Refill};
 use super::{Assembled, assemble, gaps};
 use crate::archiver::repair::copy_extents;
 use crate::archiver::writer::ManifestWriter;
@@ -25,25 +26,42 @@ pub struct Elected<'a> {
     pub key: PartitionKey,
     pub log: LocalLog,
     pub epochs: Vec<EpochStart>,
+    /// The first offset that the log has lost.
+    pub lost_from: Option<i64>,
     pub pointer: Option<&'a RemoteLog>,
     /// Fails unless the coordinators confirm the election.
     pub confirm: &'a (dyn Fn() -> Call<'a, ()> + Sync),
     pub object_bytes: u64,
 }
 
-/// Returns the pointer to commit; `None` if the bucket has no more than the present one names.
+/// To be applied in this order.
+#[derive(Debug, Default)]
+pub struct Salvaged {
+    /// `None` if the bucket has no more than the present one names.
+    pub pointer: Option<RemoteLog>,
+    pub refill: Option<Refill>,
+}
+
 pub async fn salvage(
     bucket: &Arc<Bucket>,
     elected: &Elected<'_>,
     mut pieces: TailPieces<'_>,
     promise: Option<&Promise>,
-) -> Result<Option<RemoteLog>, BucketError> {
+) -> Result<Salvaged, BucketError> {
     let key = elected.key;
     let mut unreadable = HashSet::new();
     loop {
         let mut found = assemble(bucket, key, &pieces, promise).await?;
-        if !elected.takes(&mut found)? {
-            return Ok(None);
+        if !elected.fits(&mut found) {
+            return Ok(Salvaged::default());
+        }
+        let Elected { log, epochs, lost_from, .. } = elected;
+        let refill = match refill::wanted_from(&found.manifest, log, epochs, *lost_from) {
+            Some(from) => refill::read(bucket, &found, from).await?,
+            None => None,
+        };
+        if !elected.commits(&found, refill.is_some())? {
+            return Ok(Salvaged { pointer: None, refill });
         }
         let mut writer = elected.writer(bucket, found.newest).await?;
         // The controller deletes the tails, and a deposed leader its own loose objects.
@@ -75,13 +93,13 @@ pub async fn salvage(
             warn!(?key, offsets = ?found.lost, "the bucket lacks records");
         }
         info!(?key, end_offset = manifest.end_offset, "took the newest records from the backup");
-        return Ok(Some(manifest.pointer(&name)));
+        return Ok(Salvaged { pointer: Some(manifest.pointer(&name)), refill });
     }
 }
 
 impl Elected<'_> {
-    /// Whether to commit what was found. Fits it to the pointer and the election.
-    fn takes(&self, found: &mut Assembled) -> Result<bool, BucketError> {
+    /// Fits what was found to the pointer and the election. Returns whether it is of any use.
+    fn fits(&self, found: &mut Assembled) -> bool {
         let Self { log, epochs, pointer, .. } = self;
         found.advance_start(pointer.map_or(0, |pointer| pointer.start_offset));
         let manifest = &mut found.manifest;
@@ -89,22 +107,28 @@ impl Elected<'_> {
         let is_unclean = manifest.leader_epoch < log.unclean_epoch;
         let elected_in = if is_unclean { log.unclean_epoch } else { log.leader_epoch };
         manifest.leader_epoch = manifest.leader_epoch.max(found.last_epoch.min(elected_in - 1));
-        let known = pointer.map_or(0..0, |pointer| pointer.start_offset..pointer.end_offset);
-        let has_news = manifest.end_offset > known.end
-            || manifest.start_offset > known.start
-            || manifest.uses_tails();
         let last_epoch = epoch_at(epochs, log.end - 1).filter(|_| log.start < log.end);
         // An earlier unclean leader has given those records up, and has taken others.
         let has_moved_on = last_epoch > Some(manifest.leader_epoch)
             && rules::agreed_until(manifest, log, epochs) < manifest.end_offset;
-        if !has_news || manifest.end_offset < known.end || has_moved_on {
-            return Ok(false);
-        }
+        !has_moved_on && manifest.end_offset >= pointer.map_or(0, |pointer| pointer.end_offset)
+    }
+
+    /// A manifest must not make the log give up records that only it has.
+    fn commits(&self, found: &Assembled, is_refilled: bool) -> Result<bool, BucketError> {
+        let Self { log, epochs, pointer, .. } = self;
+        let manifest = &found.manifest;
+        let known = pointer.map_or(0..0, |pointer| pointer.start_offset..pointer.end_offset);
+        let has_news = manifest.end_offset > known.end
+            || manifest.start_offset > known.start
+            || manifest.uses_tails();
         let mut lost = found.lost.iter();
         let only_local = lost.find(|lost| lost.start.max(log.start) < lost.end.min(log.end));
         match only_local {
-            None => Ok(true),
-            Some(_) if !rules::bucket_wins(&manifest.pointer(""), log, epochs) => Ok(false),
+            None => Ok(has_news),
+            Some(_) if is_refilled || !rules::bucket_wins(&manifest.pointer(""), log, epochs) => {
+                Ok(false)
+            }
             Some(lost) => Err(BucketError::Refused(format!(
                 "the bucket has newer records than the log, but lacks the offsets {} to {}, of \
                  which the log has some. Put the objects back, or copy the bucket's records with \

@@ -10,11 +10,10 @@ use ottla_common::cluster_tree::{
 use ottla_common::types::{BrokerId, TopicId};
 use ottla_metadata::image::MetadataImage;
 
-use super::{image_of, text};
+use super::{image_of, text, topic_name};
 use crate::format::tree::Nodes;
 use crate::names::PartitionKey;
 use crate::tails::{Promise, Tail};
-use crate::verify::topic_name;
 
 fn is_known(image: &MetadataImage, id: TopicId) -> bool {
     topic_name(image, id).is_some() || image.remote.purged.contains(&id)
@@ -100,11 +99,15 @@ pub(super) fn created_later(
 /// Notes what the files of these brokers said. Returns that.
 pub(super) fn add_settings(
     nodes: &mut Nodes,
+    incarnation: u32,
     tails: &[Tail],
     brokers: &BTreeSet<i32>,
 ) -> BTreeSet<LostFile> {
     let mut newest = BTreeMap::new();
-    for Tail { name, directory, .. } in tails {
+    // A restored cluster that has not backed up its tree has had no settings confirmed.
+    for Tail { name, directory, .. } in
+        tails.iter().filter(|tail| tail.directory.incarnation <= incarnation)
+    {
         newest.extend(directory.settings.iter().map(|settings| (name.broker_id, settings)));
     }
     let mut restored = RestoredSettings::default();

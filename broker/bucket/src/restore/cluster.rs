@@ -288,7 +288,8 @@ async fn plan(bucket: &Arc<Bucket>, options: &RestoreOptions) -> Result<Plan, Bu
     let partitions = try_each(jobs).await?;
     describe(&mut report, &image, &partitions, &promises, &last_rounds(&all_tails, incarnation));
     report.omitted_partitions = additions::created_later(&image, &promises, tree.taken_at_ms);
-    report.lost_files = additions::add_settings(&mut tree.nodes, &all_tails, &report.brokers);
+    report.lost_files =
+        additions::add_settings(&mut tree.nodes, incarnation, &all_tails, &report.brokers);
     Ok(Plan { nodes: tree.nodes, image, partitions, report })
 }
 

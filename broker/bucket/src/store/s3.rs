@@ -17,7 +17,7 @@ use ottla_common::tasks;
 use ottla_common::tls::{ConnectorOptions, Store};
 use ottla_metadata::config::broker::{CredentialSource, S3Config, ServerSideEncryption};
 
-use self::transport::{Connector, Setback, element};
+use self::transport::{Connector, Setback, element, one_line};
 use super::{Call, Listed, ListedPage, ObjectStore};
 use crate::error::BucketError;
 use crate::limits::BLOCK_BYTES;
@@ -37,8 +37,6 @@ impl S3Store {
             .with_bucket_name(name)
             .with_region(&config.region)
             .with_retry(RetryConfig { max_retries: 0, ..RetryConfig::default() })
-            // Object Lock demands a checksum. The signature needs this one anyway.
-            .with_checksum_algorithm(Checksum::SHA256)
             .with_disable_bulk_delete(true)
             .with_http_connector(Connector(tls));
         builder = match config.endpoint.as_deref() {
@@ -53,6 +51,10 @@ impl S3Store {
             Some(endpoint) => builder.with_endpoint(endpoint).with_allow_http(true),
             None => return Err(BucketError::Refused("set bucket.s3.endpoint".to_owned())),
         };
+        if config.sends_checksums {
+            // The signature needs this one anyway.
+            builder = builder.with_checksum_algorithm(Checksum::SHA256);
+        }
         if let Some(encryption) = config.encryption {
             let algorithm = match encryption {
                 ServerSideEncryption::S3 => "AES256",
@@ -137,14 +139,9 @@ fn credentials(
     Ok(settings)
 }
 
-/// Shortens what a server has said.
-fn one_line(text: &str) -> String {
-    text.split_whitespace().collect::<Vec<_>>().join(" ").chars().take(500).collect()
-}
-
 fn explain(key: &str, error: &object_store::Error) -> BucketError {
     if let Some(setback) = Setback::behind(error) {
-        return BucketError::Transient(one_line(&setback.to_string()));
+        return setback.0.clone();
     }
     let text = error.to_string();
     // The rest of an answer may repeat the session token.
@@ -154,6 +151,9 @@ fn explain(key: &str, error: &object_store::Error) -> BucketError {
         // A mere 404 may come from a proxy that has lost its server.
         "NoSuchKey" => return BucketError::Missing(key.to_owned()),
         "InvalidRange" => return BucketError::damaged(key, "it is too short"),
+        "InvalidArgument" | "NotImplemented" if text.contains("x-amz-checksum") => {
+            "the server takes no checksums: set bucket.s3.checksum.enable=false"
+        }
         "NoSuchBucket" => "the bucket does not exist: create it, or correct bucket.url",
         "InvalidAccessKeyId" => "the server does not know the access key (bucket.s3.credentials)",
         "SignatureDoesNotMatch" => "the secret key is wrong (bucket.s3.credentials)",
@@ -297,6 +297,8 @@ mod tests {
         assert!(!head.contains("json") && !head.contains("encryption"), "{head}");
         let (head, _) = exchange(&[("bucket.s3.encryption", "sse-s3")], 403, "").await;
         assert!(head.contains("x-amz-server-side-encryption: AES256"), "{head}");
+        let (head, _) = exchange(&[("bucket.s3.checksum.enable", "false")], 403, "").await;
+        assert!(!head.contains("checksum"), "{head}");
         let kms = [("bucket.s3.encryption", "sse-kms"), ("bucket.s3.kms.key.id", "alias/a")];
         let (head, _) = exchange(&kms, 403, "").await;
         assert!(head.contains(": aws:kms") && head.contains("kms-key-id: alias/a"), "{head}");
@@ -308,12 +310,13 @@ mod tests {
         for (status, code, passes) in [
             (503, "SlowDown", true),
             (429, "", true),
+            (520, "", true),
             (400, "RequestTimeout", true),
             (403, "AccessDenied", false),
             (501, "NotImplemented", false),
         ] {
             let (_, error) = exchange(&[], status, code).await;
-            assert_eq!(matches!(error, BucketError::Transient(_)), passes, "{error}");
+            assert_eq!(!matches!(error, BucketError::Unavailable(_)), passes, "{error}");
             assert!(error.to_string().contains(code), "{error}");
         }
     }

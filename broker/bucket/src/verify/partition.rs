@@ -4,14 +4,13 @@ use std::ops::Range;
 
 use ottla_common::cluster_tree::RemoteLog;
 
-use super::check_size;
-use crate::archiver::writer::manifest_names;
+use crate::archiver::writer::{manifest_names, manifests_among};
 use crate::bucket::{Bucket, try_each};
 use crate::error::BucketError;
 use crate::format::manifest::{Extent, Manifest};
 use crate::format::tail::TailEntry;
 use crate::names::PartitionKey;
-use crate::reader::{load_block, load_index, load_manifest};
+use crate::reader::{check_size, load_block, load_index, load_manifest};
 use crate::store::{Call, Listed};
 use crate::tails::{self, Promise, Tail};
 
@@ -43,7 +42,7 @@ struct Current {
 
 impl PartitionCheck<'_> {
     pub(super) async fn run(self) -> Result<Checked, BucketError> {
-        let mut current = self.load(self.key.manifests_among(&self.listed)).await?;
+        let mut current = self.load(manifests_among(self.key, &self.listed)).await?;
         if !current.problems.is_empty() {
             self.refresh(&mut current).await?;
         }

@@ -5,7 +5,6 @@
 //! that result. This code only adds tombstones; the state changes when they are replayed.
 
 use ottla_diagnostics::report::GroupChange;
-use ottla_metadata::config::restored;
 use ottla_metadata::image::MetadataImage;
 
 use super::decisions::{carry_out, write};
@@ -73,8 +72,11 @@ impl GroupShard {
         let Some(since) = since else { return false };
         let now_ms = turn.now().wall_time_ms;
         let image = turn.image().clone();
-        let least_ms = restored::offsets_retention_ms(image.remote.restored_settings.as_deref());
-        let retention_ms = self.settings.offsets_retention_ms.max(least_ms);
+        // After a restore, it may be longer than in the broker's file.
+        let retention_ms =
+            self.dynamic.as_ref().map_or(self.settings.offsets_retention_ms, |dynamic| {
+                i64::from(dynamic.at(&image).config.groups.offsets_retention_minutes) * 60_000
+            });
         let is_expired = |offset: &CommittedOffset| match (offset.expires_at_ms, &since) {
             (Some(at_ms), _) => now_ms >= at_ms,
             (None, RetainedSince::Commit) => now_ms - offset.committed_at_ms >= retention_ms,

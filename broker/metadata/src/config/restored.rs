@@ -1,10 +1,10 @@
 //! The settings in a broker's file that decide about its data. They are backed up, since the file
 //! is lost with its machine. After a restore they keep what the new file would delete; see
-//! [`RestoredSettings`].
+//! [`ottla_common::cluster_tree::RestoredSettings`].
 
 use std::borrow::Cow;
 
-use ottla_common::cluster_tree::{LostFile, RestoredSettings};
+use ottla_common::cluster_tree::LostFile;
 
 use super::keys::{self, Value};
 use super::{BrokerConfig, BrokerLayers, Overrides, TopicConfig};
@@ -19,7 +19,7 @@ const KEYS: [(&str, Option<&str>); 13] = [
     ("acks.all.durability", None),
     ("log.cleaner.delete.retention.ms", None),
     (CLEANER, None),
-    ("log.cleaner.min.compaction.lag.ms", None),
+    ("log.cleaner.min.compaction.lag.ms", Some("9223372036854775807")),
     ("log.cleanup.policy", Some("")),
     ("log.local.retention.bytes", None),
     ("log.local.retention.ms", None),
@@ -58,7 +58,8 @@ pub fn differences<'a>(
     let mut found = Vec::new();
     for file in lost {
         let Some(settings) = &file.settings else {
-            found.push("the backup lacks their retention and cleanup settings".to_owned());
+            found.push("the backup lacks their retention and cleanup settings, so most topics are neither \
+                 compacted nor expire".to_owned());
             continue;
         };
         for (name, before) in settings {
@@ -88,30 +89,38 @@ pub fn keep_records(
     let before = TopicConfig::effective(topic, &BrokerLayers { file: &file, ..*layers });
     let wider = |one: i64, other: i64| if one.min(other) < 0 { -1 } else { one.max(other) };
     config.cleanup_delete &= before.cleanup_delete;
-    config.cleanup_compact &=
-        before.cleanup_compact && file.get(CLEANER).is_none_or(|is_on| is_on != "false");
+    if config.cleanup_compact
+        && (!before.cleanup_compact || file.get(CLEANER).is_some_and(|is_on| is_on == "false"))
+    {
+        // The policy stays, since it also decides which records and requests are accepted.
+        config.min_compaction_lag_ms = i64::MAX;
+    }
     config.retention_ms = wider(config.retention_ms, before.retention_ms);
     config.retention_bytes = wider(config.retention_bytes, before.retention_bytes);
     config.delete_retention_ms = config.delete_retention_ms.max(before.delete_retention_ms);
     config.min_compaction_lag_ms = config.min_compaction_lag_ms.max(before.min_compaction_lag_ms);
+    config.max_compaction_lag_ms = config.max_compaction_lag_ms.max(config.min_compaction_lag_ms);
     config.unclean_leader_election_enable &= before.unclean_leader_election_enable;
 }
 
-/// The largest value among the brokers that have not settled. 0 if there is none.
-fn longest(restored: Option<&RestoredSettings>, name: &str) -> i64 {
-    let Some(restored) = restored else { return 0 };
-    let open = restored.files.iter().filter(|file| !restored.settled.contains(&file.broker_id));
-    open.filter_map(|file| settings_of(file).get(name)?.parse().ok()).max().unwrap_or(0)
-}
-
-/// How long deleted topics are kept at least.
-pub fn trash_retention_ms(restored: Option<&RestoredSettings>) -> i64 {
-    longest(restored, TRASH)
-}
-
-/// How long the offsets of groups are kept at least.
-pub fn offsets_retention_ms(restored: Option<&RestoredSettings>) -> i64 {
-    longest(restored, OFFSETS).saturating_mul(60_000)
+/// Widens a broker's effective configs to keep deleted topics and the offsets of groups for as long
+/// as with the lost file.
+pub fn keep_trash_and_offsets(
+    config: &mut BrokerConfig,
+    layers: &BrokerLayers<'_>,
+    lost: &LostFile,
+) {
+    let file = settings_of(lost);
+    let before = |name| BrokerLayers { file: &file, ..*layers }.value(keys::broker_key(name)?);
+    if let Some(Value::Integer(kept_ms)) = before(TRASH) {
+        config.logs.log_trash_retention_ms = config.logs.log_trash_retention_ms.max(kept_ms);
+    }
+    if let Some(Value::Integer(minutes)) = before(OFFSETS)
+        && let Ok(minutes) = u32::try_from(minutes)
+    {
+        config.groups.offsets_retention_minutes =
+            minutes.max(config.groups.offsets_retention_minutes);
+    }
 }
 
 #[cfg(test)]
@@ -153,7 +162,8 @@ mod tests {
         assert_eq!(kept(&none, "log.retention.ms=-1", &lost("")).retention_ms, -1);
         assert_eq!(kept(&none, "log.retention.bytes=5", &lost("")).retention_bytes, -1);
         assert!(!kept(&none, "", &lost("log.cleanup.policy=compact")).cleanup_delete);
-        assert!(!kept(&none, "log.cleanup.policy=compact", &lost("")).cleanup_compact);
+        let compacted = kept(&none, "log.cleanup.policy=compact", &lost(""));
+        assert_eq!(compacted.min_compaction_lag_ms, i64::MAX);
         let own = Overrides::from([("retention.ms".to_owned(), "5".to_owned())]);
         assert_eq!(kept(&own, "", &lost("log.retention.ms=-1")).retention_ms, 5);
     }
@@ -162,9 +172,15 @@ mod tests {
     fn settings_that_are_unknown_keep_records_offsets_and_the_trash() {
         let file = LostFile { broker_id: 1, settings: None };
         assert!(!kept(&Overrides::new(), "", &file).cleanup_delete);
-        let restored = RestoredSettings { files: [file].into(), ..RestoredSettings::default() };
-        assert_eq!(differences(restored.files_for(2), &broker("")).len(), 1);
-        assert_eq!(trash_retention_ms(Some(&restored)), i64::MAX);
-        assert!(offsets_retention_ms(Some(&restored)) > 1 << 40);
+        let now = broker("");
+        assert_eq!(differences([&file].into_iter(), &now).len(), 1);
+        let none = Overrides::new();
+        let dynamic = Overrides::from([(TRASH.to_owned(), "0".to_owned())]);
+        let mut config = now.clone();
+        keep_trash_and_offsets(&mut config, &now.layers(&none, &dynamic), &file);
+        assert_eq!(config.logs.log_trash_retention_ms, now.logs.log_trash_retention_ms);
+        keep_trash_and_offsets(&mut config, &now.layers(&none, &none), &file);
+        assert_eq!(config.logs.log_trash_retention_ms, i64::MAX);
+        assert!(config.groups.offsets_retention_minutes > 1 << 30);
     }
 }

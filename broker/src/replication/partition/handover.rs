@@ -4,8 +4,11 @@
 
 use std::sync::atomic::Ordering;
 
+use ottla_bucket::recovery::refill::Refill;
 use ottla_bucket::rules;
+use ottla_common::clock::wall_time_ms;
 use ottla_metadata::image::PartitionImage;
+use ottla_storage::error::AppendError;
 
 use super::Partition;
 
@@ -15,7 +18,7 @@ pub(super) struct Handover {
     awaited_epoch: Option<i32>,
     /// The last one for which that wait has ended.
     salvaged_epoch: Option<i32>,
-    /// The last one that has found the log damaged where only tails may have the records.
+    /// The last one that has found the log damaged.
     damaged_epoch: Option<i32>,
     aborts_when_leading: bool,
     resigned: Option<Resigned>,
@@ -43,7 +46,7 @@ impl Partition {
     }
 
     /// Whether no leader is known to have begun since the last unclean election.
-    fn is_newly_unclean(&self) -> bool {
+    pub(crate) fn is_newly_unclean(&self) -> bool {
         let unclean_epoch = self.committed.unclean_epoch.load(Ordering::Relaxed);
         let last_epoch = self.log().latest_leader_epoch().unwrap_or(-1);
         rules::needs_salvage(self.pointer().as_deref(), unclean_epoch, last_epoch)
@@ -51,10 +54,7 @@ impl Partition {
 
     /// To be called with each state, before a loss that is only suspected is forgotten.
     pub(in crate::replication) fn note_damage(&self, leader_epoch: i32) {
-        let uploaded = self.pointer().map_or(0, |pointer| pointer.end_offset);
-        let log = self.log();
-        let is_recent = |end: i64| end > uploaded || end >= log.log_end_offset();
-        if log.missing_offsets().iter().any(|missing| is_recent(missing.next)) {
+        if !self.log().missing_offsets().is_empty() {
             self.handover.lock().damaged_epoch = Some(leader_epoch);
         }
     }
@@ -68,6 +68,28 @@ impl Partition {
     /// Whether the last state that it was given has to be applied again.
     pub(in crate::replication) fn has_deferred_leadership(&self) -> bool {
         self.handover.lock().awaited_epoch.is_some()
+    }
+
+    /// Replaces the log's end, if the replica still waits in `leader_epoch`. Waits for the disk.
+    pub(crate) fn refill(&self, leader_epoch: i32, refill: Refill) -> Result<(), AppendError> {
+        let _role = self.role.read();
+        if self.awaited_epoch() != Some(leader_epoch) {
+            return Ok(());
+        }
+        let log = self.log();
+        if !log.missing_offsets().is_empty() {
+            log.refetch_missing()?;
+        }
+        if (log.log_start_offset()..=log.log_end_offset()).contains(&refill.from) {
+            log.truncate_to(refill.from)?;
+        } else {
+            log.truncate_fully_and_start_at(refill.from)?;
+        }
+        for batches in refill.batches {
+            log.append_as_follower(batches, wall_time_ms())?;
+        }
+        log.set_high_watermark(log.flush()?);
+        Ok(())
     }
 
     /// The replica leads when the image is applied next.

@@ -190,10 +190,10 @@ impl Partition {
         epochs_of(&self.log())
     }
 
-    /// The first of the records that the log has lost and the bucket lacks.
-    pub(crate) fn first_lost_offset(&self, uploaded: i64) -> Option<i64> {
+    /// The first of the records that the log has lost, in a range that reaches beyond `offset`.
+    pub(crate) fn first_lost_offset(&self, offset: i64) -> Option<i64> {
         let mut missing = self.log().missing_offsets().into_iter();
-        missing.find(|range| range.first.max(uploaded) < range.next).map(|range| range.first)
+        missing.find(|range| range.first.max(offset) < range.next).map(|range| range.first)
     }
 
     /// Asks for a flush if committed records wait for one before their upload.
@@ -225,7 +225,9 @@ impl Partition {
         let (log, state) = (self.log(), self.local_log_in(leader_epoch));
         let pointer = self.pointer().filter(|_| self.tier.remote.get().is_some());
         let Some(pointer) = pointer.filter(|_| state.cut.is_none()) else { return Ok(()) };
-        if !rules::bucket_wins(&pointer, &state, &epochs_of(&log)) {
+        let replaces_all =
+            log.has_lost_all() && pointer.has_records() && pointer.end_offset >= state.end;
+        if !replaces_all && !rules::bucket_wins(&pointer, &state, &epochs_of(&log)) {
             return Ok(());
         }
         let (partition, offset) = (&self.topic_partition, pointer.end_offset);

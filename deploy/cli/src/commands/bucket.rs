@@ -20,10 +20,11 @@ use ottla_cli_records::waiting::announced;
 use ottla_common::cluster_tree::RestoredSettings;
 use ottla_common::coordination::client::Client;
 use ottla_metadata::config::broker::BrokerConfig;
+use ottla_metadata::config::restored::differences;
 use serde_json::json;
 
 use crate::context::{Context, GlobalArguments};
-use crate::output::{Output, misuse, refuse};
+use crate::output::{Output, confirm, misuse, printable, refuse};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -78,7 +79,13 @@ pub(crate) enum BucketCommand {
         allow_loss: bool,
     },
     /// After a restore, let the brokers' own retention settings apply, which may delete records.
-    ConfirmSettings(Access),
+    ConfirmSettings {
+        #[command(flatten)]
+        access: Access,
+        /// Do not ask for confirmation.
+        #[arg(long, short)]
+        yes: bool,
+    },
     /// Put an empty bucket in the place of the running cluster's lost one, and upload all again.
     Replace {
         #[command(flatten)]
@@ -174,7 +181,7 @@ pub(crate) async fn run(global: &GlobalArguments, command: BucketCommand) -> any
             let password = config.bucket.backup_password.as_ref().map(|it| it.expose().to_owned());
             let options = RestoreOptions { password, allow_loss };
             let mut restored = if dry_run {
-                cluster::preview(&bucket, &options).await?
+                announced(|| "the bucket".into(), cluster::preview(&bucket, &options)).await?
             } else {
                 let client = connect(&config).await?;
                 announced(|| "the restore".into(), cluster::restore(&bucket, &client, &options))
@@ -206,7 +213,9 @@ pub(crate) async fn run(global: &GlobalArguments, command: BucketCommand) -> any
             let copying = topic::restore(&bucket, &client, &wanted);
             report::topic(output, &wanted.name, &announced(|| "the copy".into(), copying).await?)
         }
-        BucketCommand::ConfirmSettings(access) => confirm(output, &access.config(global)?).await,
+        BucketCommand::ConfirmSettings { access, yes } => {
+            confirm_settings(output, &access.config(global)?, yes).await
+        }
         BucketCommand::Replace { access, allow_loss } => {
             let config = access.config(global)?;
             let client = connect(&config).await?;
@@ -220,11 +229,19 @@ pub(crate) async fn run(global: &GlobalArguments, command: BucketCommand) -> any
     }
 }
 
-async fn confirm(output: Output, config: &BrokerConfig) -> anyhow::Result<()> {
+async fn confirm_settings(output: Output, config: &BrokerConfig, yes: bool) -> anyhow::Result<()> {
     let client = connect(config).await?;
     own_id(&client).await?;
-    let was_held = client.exists(RestoredSettings::PATH).await?.is_some();
-    if was_held {
+    let held = client.get(RestoredSettings::PATH).await?;
+    let was_held = held.is_some();
+    if let Some((data, _)) = held {
+        if !yes {
+            let files = RestoredSettings::decode(&data).unwrap_or_default().files;
+            for difference in differences(files.iter(), config) {
+                eprintln!("The lost brokers: {}", printable(&difference));
+            }
+            confirm("Delete what only the lost brokers' settings keep, also from the bucket?")?;
+        }
         client.delete(RestoredSettings::PATH, None).await?;
     }
     if output.json {

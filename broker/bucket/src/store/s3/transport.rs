@@ -13,12 +13,14 @@ use ottla_common::http_client::{HttpAnswer, HttpClient};
 use ottla_common::tls::ConnectorOptions;
 use parking_lot::Mutex;
 
+use crate::error::BucketError;
 use crate::limits::REQUESTS_IN_FLIGHT_MAX;
 
 /// Above the largest object.
 const BODY_BYTES_MAX: usize = 1 << 30;
 /// A request fails if no byte moves for so long.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
+const LISTING_SILENCE_MAX: Duration = Duration::from_secs(60);
 /// So much of an upload may wait in the buffers of proxies, where its progress cannot be seen.
 const BUFFERED_BYTES_MAX: u64 = 4 << 20;
 /// The rate at which those buffers are given time to drain.
@@ -26,7 +28,7 @@ const DRAIN_BYTES_PER_SECOND: u64 = 64 << 10;
 
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub(super) struct Setback(String);
+pub(super) struct Setback(pub BucketError);
 
 impl Setback {
     pub(super) fn behind<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a Self> {
@@ -40,17 +42,25 @@ pub(super) fn element<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     Some(text.split_once(&format!("<{name}>"))?.1.split_once('<')?.0)
 }
 
+/// Shortens what a server has said.
+pub(super) fn one_line(text: &str) -> String {
+    text.split_whitespace().collect::<Vec<_>>().join(" ").chars().take(500).collect()
+}
+
 /// Describes an answer that asks for another attempt.
-fn pushback(answer: &HttpAnswer) -> Option<String> {
-    let status = Some(answer.status).filter(|status| !status.is_success())?;
+fn pushback(server: &str, answer: &HttpAnswer) -> Option<BucketError> {
+    let status = Some(answer.status).filter(|status| !status.is_success())?.as_u16();
     let body = String::from_utf8_lossy(&answer.body);
     let code = element(&body, "Code").unwrap_or_default();
-    // S3, STS and KMS send these with the status 400 or 409.
-    let has_passing_code = code.contains("Throttl")
-        || ["IDPCommunicationError", "OperationAborted", "RequestTimeout"].contains(&code);
-    let passes = has_passing_code || matches!(status.as_u16(), 408 | 429 | 500 | 502..=504);
     let message = element(&body, "Message").unwrap_or_default();
-    passes.then(|| format!("answers {status} {code} {message}"))
+    let cause = one_line(&format!("{server} answers {status} {code} {message}"));
+    // S3, STS and KMS send some of these codes with the status 400 or 409.
+    if status == 429 || code == "SlowDown" || code.contains("Throttl") {
+        return Some(BucketError::Throttled(cause));
+    }
+    let passes = ["IDPCommunicationError", "OperationAborted", "RequestTimeout"].contains(&code)
+        || matches!(status, 408 | 500 | 502..=504 | 508..);
+    passes.then_some(BucketError::Transient(cause))
 }
 
 #[derive(Debug)]
@@ -58,7 +68,11 @@ pub(super) struct Connector(pub ConnectorOptions);
 
 impl HttpConnector for Connector {
     fn connect(&self, _: &ClientOptions) -> object_store::Result<object_store::client::HttpClient> {
-        let pool = Pool { tls: self.0.clone(), idle: Mutex::default() };
+        let pool = Pool {
+            tls: self.0.clone(),
+            idle: Mutex::default(),
+            listing_silence: Mutex::new(SILENCE_MAX),
+        };
         Ok(object_store::client::HttpClient::new(pool))
     }
 }
@@ -68,6 +82,8 @@ impl HttpConnector for Connector {
 struct Pool {
     tls: ConnectorOptions,
     idle: Mutex<Vec<HttpClient>>,
+    /// Doubles with each listing that stalls: a page may have to skip many delete markers.
+    listing_silence: Mutex<Duration>,
 }
 
 #[async_trait::async_trait]
@@ -81,17 +97,21 @@ impl HttpService for Pool {
         // Each service's own format: Ceph and STS would send JSON in place of XML if asked to.
         headers.push(("accept", "*/*"));
         let server = head.uri.authority().map_or("", |authority| authority.as_str());
-        let setback = |what: String| {
-            HttpError::new(HttpErrorKind::Request, Setback(format!("{server} {what}")))
-        };
+        let repeat = |cause| HttpError::new(HttpErrorKind::Request, Setback(cause));
+        let setback = |what: String| repeat(BucketError::Transient(format!("{server} {what}")));
 
         let idle = self.idle.lock().pop();
         let client = idle.unwrap_or_else(|| HttpClient::new(self.tls.clone(), BODY_BYTES_MAX));
         let buffered = BUFFERED_BYTES_MAX.min(body.len() as u64);
-        let silence = SILENCE_MAX + Duration::from_secs(buffered / DRAIN_BYTES_PER_SECOND);
+        let is_listing = head.uri.query().is_some_and(|query| query.contains("list-type="));
+        let silence = if is_listing { *self.listing_silence.lock() } else { SILENCE_MAX };
+        let silence = silence + Duration::from_secs(buffered / DRAIN_BYTES_PER_SECOND);
         let url = head.uri.to_string();
         let sending = client.send(head.method.clone(), &url, &headers, body);
         let Some(answer) = client.activity().unless_stalled(silence, sending).await else {
+            if is_listing {
+                *self.listing_silence.lock() = LISTING_SILENCE_MAX.min(silence * 2);
+            }
             // A firewall that has forgotten this connection has forgotten the other idle ones too.
             self.idle.lock().clear();
             return Err(setback(format!("did not answer in {} s", silence.as_secs())));
@@ -101,8 +121,8 @@ impl HttpService for Pool {
         if idle.len() < REQUESTS_IN_FLIGHT_MAX {
             idle.push(client);
         }
-        if let Some(what) = pushback(&answer) {
-            return Err(setback(what));
+        if let Some(cause) = pushback(server, &answer) {
+            return Err(repeat(cause));
         }
         let mut response = HttpResponse::new(answer.body.into());
         (*response.status_mut(), *response.headers_mut()) = (answer.status, answer.headers);

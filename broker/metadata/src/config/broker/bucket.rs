@@ -45,6 +45,7 @@ pub struct S3Config {
     pub trust_store: Option<PathBuf>,
     /// Whether requests name the bucket in the host; `None` leaves that to the endpoint.
     pub is_virtual_hosted: Option<bool>,
+    pub sends_checksums: bool,
     pub encryption: Option<ServerSideEncryption>,
     pub kms_key_id: Option<String>,
 }
@@ -92,6 +93,7 @@ impl BucketConfig {
             region: read.text(REGION),
             trust_store: given("bucket.s3.truststore.location").map(PathBuf::from),
             is_virtual_hosted: given(ADDRESSING).map(|style| style == "virtual-hosted"),
+            sends_checksums: read.boolean("bucket.s3.checksum.enable"),
             encryption: match given("bucket.s3.encryption").as_deref() {
                 Some("sse-s3") => Some(ServerSideEncryption::S3),
                 Some("sse-kms") => Some(ServerSideEncryption::Kms),

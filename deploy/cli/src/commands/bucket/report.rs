@@ -77,14 +77,15 @@ pub(crate) fn restoration(
     output.line("\nWhat was written after these times may be missing, also commits of groups.")?;
     losses(output, &report.partitions)?;
     let title = "Created after the backup of the metadata, so without their names, configs and \
-                 ACLs, and with one replica:";
+                 ACLs.\nThey have one replica, and keep all records until you set cleanup.policy:";
     list(output, title, &report.unnamed_topics)?;
     let title = "Not restored, since they are empty and newer than the backup of the metadata:";
     list(output, title, &report.omitted_partitions)?;
     list(output, "Positions that were beyond the restored records:", &report.lowered_positions)?;
     list(output, "Damage in the bucket:", &report.damage)?;
     let title = "The lost brokers' settings may differ from the new ones. Nothing is deleted for \
-                 that until\nthe brokers' files agree, or you run \"ottla bucket confirm-settings\":";
+                 that until\nthe brokers' files agree, or you run \"ottla bucket \
+                 confirm-settings\":";
     list(output, title, &report.setting_differences)?;
     if report.omitted_secrets > 0 {
         output.line(format!(
