@@ -9,4 +9,5 @@ mod restores;
 mod retention;
 mod rig;
 mod settings;
+mod slow_lines;
 mod tiering;

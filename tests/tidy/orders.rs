@@ -160,7 +160,9 @@ const BUCKET: Order = &[
     ("tails", &["bucket"]),
     ("reader", &["bucket", "cache"]),
     ("archiver", &["reader", "rules"]),
-    ("restore", &["archiver", "owners", "tails"]),
+    ("recovery", &["archiver", "tails"]),
+    ("restore", &["owners", "recovery"]),
+    ("replace", &["restore"]),
     ("verify", &["restore"]),
 ];
 

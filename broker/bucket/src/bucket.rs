@@ -165,8 +165,13 @@ impl Bucket {
     }
 
     pub async fn put(&self, key: &str, content: Bytes) -> Result<(), BucketError> {
+        self.uploads.wait(content.len() as u64).await;
+        self.put_at_once(key, content).await
+    }
+
+    /// Does not wait for its turn under the rate limit.
+    pub async fn put_at_once(&self, key: &str, content: Bytes) -> Result<(), BucketError> {
         let bytes = content.len() as u64;
-        self.uploads.wait(bytes).await;
         let flow = if bytes < LARGE_BYTES_MIN { &self.small_requests } else { &self.large_uploads };
         let full = self.full_key(key);
         self.call(flow, &self.usage.puts, || self.store.put(&full, content.clone())).await?;

@@ -100,6 +100,10 @@ pub fn is_only_trimmed(
 /// reaches back; the manifest's end if there is none.
 pub fn agreed_until(manifest: &Manifest, log: &LocalLog, epochs: &[EpochStart]) -> i64 {
     let (from, until) = (manifest.start_offset.max(log.start), manifest.end_offset.min(log.end));
+    // The same last record proves all before it. Compaction moves the starts of earlier epochs.
+    if manifest.epoch_at(until - 1).is_some_and(|last| epoch_at(epochs, until - 1) == Some(last)) {
+        return until;
+    }
     let starts = manifest.epochs.iter().chain(epochs).map(|start| start.offset).chain([from]);
     let differs = |offset: &i64| {
         let both = manifest.epoch_at(*offset).zip(epoch_at(epochs, *offset));

@@ -1,6 +1,6 @@
 //! Reads the directories of tails, and continues a manifest with their pieces.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use crate::bucket::{Bucket, try_each};
 use crate::error::BucketError;
@@ -166,11 +166,15 @@ pub(crate) fn unclean_epoch(manifest: &Manifest, pieces: &[(&Tail, &TailEntry)])
         *end = entry.piece.end_offset.max(*end);
     }
     let starts = entries.clone().flat_map(|entry| &entry.piece.epochs).chain(&manifest.epochs);
-    let overwriting = starts.filter(|start| {
-        ends.iter().any(|(epoch, end)| *epoch < start.epoch && *end > start.offset)
-    });
-    let known = entries.map(|entry| entry.unclean_epoch);
-    known.chain(overwriting.map(|start| start.epoch)).fold(manifest.unclean_epoch, i32::max)
+    let starts: BTreeSet<_> = starts.map(|start| (start.epoch, start.offset)).collect();
+    let mut last = entries.map(|entry| entry.unclean_epoch).fold(manifest.unclean_epoch, i32::max);
+    for (epoch, offset) in starts {
+        // What was given up before is no evidence.
+        if ends.iter().any(|(writer, end)| (last..epoch).contains(writer) && *end > offset) {
+            last = epoch;
+        }
+    }
+    last
 }
 
 /// Appends the pieces that continue the manifest. All leaders since the last unclean election have
@@ -228,6 +232,10 @@ mod tests {
             extend(&mut manifest, &[(&tail, &earlier), (&tail, &later)]);
             assert_eq!(manifest.end_offset, end);
         }
+        let unclean = entry(2, &[(0, 0), (2, 40)], 45);
+        let clean = entry(3, &[(0, 0), (2, 40), (3, 45)], 47);
+        let all = [&earlier, &unclean, &clean].map(|entry| (&tail, entry));
+        assert_eq!(unclean_epoch(&Manifest::empty(KEY, 0), &all), 2);
     }
 
     #[test]

@@ -171,7 +171,7 @@ impl Backup {
             if let Some(Ownership { incarnation, .. }) = self.service.ownership() {
                 let (key, content) = sealed(TailBuilder::default(), &self.service, incarnation);
                 // The round reports a bucket that fails.
-                _ = self.service.bucket.put(&key, content).await;
+                _ = self.service.bucket.put_at_once(&key, content).await;
             }
         }
     }

@@ -95,8 +95,11 @@ impl Pointers {
     /// Deletes the records before `offset` in both tiers. The next manifest follows.
     pub(super) async fn move_start(&self, of: &Partition, offset: i64) -> Result<(), BucketError> {
         let is_inside = (of.log_start_offset() + 1..=of.high_watermark()).contains(&offset);
-        let Some(leader_epoch) = of.leadership().filter(|_| is_inside && of.starts_in_bucket())
-        else {
+        // Behind a hole, the log's start does not tell a deletion from a loss.
+        let has_hole =
+            of.first_lost_offset(0).is_some() && self.image.load().remote.owner.is_some();
+        let needs_pointer = is_inside && (of.starts_in_bucket() || has_hole);
+        let Some(leader_epoch) = of.leadership().filter(|_| needs_pointer) else {
             return Ok(());
         };
         let (key, start_epoch) = (of.key(), of.epoch_at(offset).unwrap_or(-1));

@@ -322,7 +322,8 @@ impl Job {
             None => Ok(has_more),
             Some(offset) => Err(BucketError::Refused(format!(
                 "the log has lost records at offset {offset}. Uploads continue when a replica with \
-                 them leads, or when retention has passed them"
+                 them leads, or when the partition starts behind them. \"ottla bucket \
+                 restore-topic\" saves the earlier records"
             ))),
         }
     }

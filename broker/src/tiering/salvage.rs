@@ -56,14 +56,16 @@ pub(super) async fn run(service: Arc<Service>) {
             if error == BucketError::Outdated {
                 continue;
             }
-            let must_wait = partition.is_newly_unclean() && !partition.allows_loss();
+            let is_lossy = partition.is_newly_unclean() || matches!(error, BucketError::Refused(_));
+            let must_wait = is_lossy && !partition.allows_loss();
             if !must_wait && since.elapsed() >= FAILING_MAX {
                 warn!(partition = %name, %error, "leading without the backup's newest records");
                 release(&service, &partition, leader_epoch);
             } else if must_wait && first.is_none() {
                 first = Some(format!(
                     "{name} waits for its newest records from the backup: {error}. With \
-                     unclean.leader.election.enable=true, the topic gives them up"
+                     unclean.leader.election.enable=true, it leads without them, and may also lose \
+                     those that the bucket lacks"
                 ));
             }
         }
@@ -149,7 +151,8 @@ async fn take_records(
         pointers.write(partition, leader_epoch, &next).await?;
     }
     if let Some(refill) = refill {
-        info!(partition = %partition.topic_partition(), from = refill.from, "completing the log from the bucket");
+        let name = partition.topic_partition();
+        info!(partition = %name, from = refill.from, "completing the log from the bucket");
         let partition = partition.clone();
         let refilled = tasks::spawn_blocking(move || partition.refill(leader_epoch, refill)).await;
         let refilled = refilled.map_err(|_| BucketError::Outdated)?;

@@ -106,17 +106,16 @@ async fn what_the_only_replica_has_lost_comes_back_from_the_bucket() {
     rig.create(TOPIC, "retention.ms=-1 internal.segment.bytes=2000").await.unwrap();
     rig.produce_transactions().await;
     let folder = rig.brokers.folder(1).join(format!("0/{TOPIC}-0"));
-    let damages: [&dyn Fn(&[PathBuf]); 4] = [
-        &|segments| std::fs::write(segments.last().unwrap(), "").unwrap(),
-        &|segments| remove(&segments[1..2]),
-        &|segments| remove(&segments[..1]),
-        &|_| std::fs::remove_dir_all(&folder).unwrap(),
-    ];
-    for damage in damages {
+    for lost in ["end", "middle", "start", "all"] {
         rig.brokers.stop_broker(1).await.unwrap();
         let mut segments = files(&folder);
         segments.retain(|path| path.extension().is_some_and(|extension| extension == "log"));
-        damage(&segments);
+        match lost {
+            "end" => std::fs::write(segments.last().unwrap(), "").unwrap(),
+            "middle" => remove(&segments[1..2]),
+            "start" => remove(&segments[..1]),
+            _ => std::fs::remove_dir_all(&folder).unwrap(),
+        }
         start_again(&mut rig).await;
         rig.produce(10).await;
         rig.assert_whole().await;

@@ -71,3 +71,12 @@ async fn a_broker_with_a_new_id_stays_bound_when_the_others_agree() {
     assert!(parts.dynamic.at(&parts.image.load()).config.logs.log_trash_retention_ms > 1);
     rig.brokers.stop().await;
 }
+
+#[test]
+fn the_znode_of_version_1_is_read() {
+    let stored = include_bytes!("../../released/bucket/restored-settings-1.json");
+    let restored = RestoredSettings::decode(stored).unwrap();
+    let settings = restored.files_for(1).next().unwrap().settings.as_ref().unwrap();
+    assert_eq!(settings["log.retention.ms"], "-1");
+    assert_eq!([2, 3].map(|id| restored.files_for(id).count()), [0, 2]);
+}

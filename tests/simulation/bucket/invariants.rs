@@ -93,7 +93,8 @@ pub(crate) async fn at_rest(world: &World) -> Result<(), String> {
     let name = pointer.manifest.clone().ok_or("there is no manifest")?;
     let manifest = load_manifest(&world.plain, KEY, &name).await.map_err(text)?;
     let listed = world.plain.list(&KEY.prefix()).await.map_err(text)?;
-    let needed = manifest.objects().count() + 1;
+    // Salvaged pieces share an object.
+    let needed = manifest.objects().collect::<BTreeSet<_>>().len() + 1;
     check(listed.len() == needed, || format!("{} objects are left for {needed}", listed.len()))
 }
 

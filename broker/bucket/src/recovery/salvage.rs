@@ -126,6 +126,8 @@ impl Elected<'_> {
         let only_local = lost.find(|lost| lost.start.max(log.start) < lost.end.min(log.end));
         match only_local {
             None => Ok(has_news),
+            // The leader uploads a missing object again, but not a gap.
+            Some(_) if is_refilled && !manifest.extents.iter().any(Extent::is_gap) => Ok(has_news),
             Some(_) if is_refilled || !rules::bucket_wins(&manifest.pointer(""), log, epochs) => {
                 Ok(false)
             }

@@ -113,7 +113,8 @@ pub(super) fn add_settings(
     let mut restored = RestoredSettings::default();
     for &broker_id in brokers {
         // One that was down for long has no tail, and the others have decided about its records.
-        let settings = newest.get(&broker_id).or(newest.values().next());
+        let was_down = tails.iter().all(|tail| tail.name.broker_id != broker_id);
+        let settings = newest.get(&broker_id).or(newest.values().next().filter(|_| was_down));
         restored.files.insert(LostFile { broker_id, settings: settings.copied().cloned() });
     }
     // The lost cluster may have been restored itself, and never have had its settings confirmed.

@@ -105,3 +105,12 @@ fn offsets_may_be_far_apart_and_an_emptied_manifest_continues() {
     manifest.advance_start(1 << 41);
     assert_eq!((manifest.extents.len(), manifest.end_offset, manifest.flaw()), (0, 1 << 41, None));
 }
+
+#[test]
+fn an_epoch_whose_first_records_were_compacted_away_is_no_disagreement() {
+    let begun_at =
+        |offset| vec![EpochStart { epoch: 0, offset: 0 }, EpochStart { epoch: 1, offset }];
+    let manifest = Manifest { end_offset: 200, epochs: begun_at(150), ..Manifest::default() };
+    let log = LocalLog { end: 180, ..LocalLog::default() };
+    assert_eq!(agreed_until(&manifest, &log, &begun_at(100)), 180);
+}

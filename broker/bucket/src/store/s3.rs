@@ -144,8 +144,8 @@ fn explain(key: &str, error: &object_store::Error) -> BucketError {
         return setback.0.clone();
     }
     let text = error.to_string();
-    // The rest of an answer may repeat the session token.
-    let request = text.split('<').next().unwrap_or_default();
+    // The rest of an answer may have keys or a token, also if it is quoted as unreadable.
+    let request = text.split(['<', '{', '"']).next().unwrap_or_default();
     let code = element(&text, "Code").unwrap_or_default();
     let cause = match code {
         // A mere 404 may come from a proxy that has lost its server.
@@ -346,5 +346,8 @@ mod tests {
         assert!(!explained("404 page not found").is_loss());
         let body = "<Code>ExpiredToken</Code><Message>Too old</Message><Token-0>hush</Token-0>";
         assert!(explained(body).to_string().ends_with("ExpiredToken Too old"));
+        let source = r#"invalid type: string "{SecretAccessKey: hush}""#.into();
+        let unreadable = explain("k", &object_store::Error::Generic { store: "S3", source });
+        assert!(!unreadable.to_string().contains("hush"), "{unreadable}");
     }
 }

@@ -58,8 +58,11 @@ pub fn differences<'a>(
     let mut found = Vec::new();
     for file in lost {
         let Some(settings) = &file.settings else {
-            found.push("the backup lacks their retention and cleanup settings, so most topics are neither \
-                 compacted nor expire".to_owned());
+            found.push(
+                "the backup lacks their retention and cleanup settings, \
+                 so most topics keep all records"
+                    .to_owned(),
+            );
             continue;
         };
         for (name, before) in settings {

@@ -26,7 +26,7 @@ config_keys! {
     String "bucket.s3.addressing" = null, OneOf(&["path", "virtual-hosted"]), ReadOnly, Works:
         "Where requests name the bucket; by default in the host for amazon, else in the path.";
     Boolean "bucket.s3.checksum.enable" = "true", Any, ReadOnly, Works:
-        "Whether uploads have x-amz-checksum-sha256. Object Lock demands it; some stores refuse it.";
+        "Whether uploads have x-amz-checksum-sha256. Object Lock needs it; some stores refuse it.";
     String "bucket.s3.credentials" = null, OneOf(CREDENTIALS), ReadOnly, Works:
         "Where the keys for S3 come from. Required for S3; no other source is tried.";
     String "bucket.s3.encryption" = null, OneOf(&["sse-s3", "sse-kms"]), ReadOnly, Works:
