@@ -66,6 +66,11 @@ pub(crate) fn are_kept(
     log: &Replica,
 ) -> Result<(), String> {
     let kept = log.common_end(&before.log).max(pointer.end_offset);
+    // An upload that has overtaken one that never arrived continues nothing in the bucket, and no
+    // common record shows that it continues this log.
+    if (pointer.end_offset..kept).any(|offset| holder(objects, before, offset).is_none()) {
+        return Ok(());
+    }
     let holder = holder(objects, before, kept);
     check(holder.is_none(), || format!("offset {kept} is given up, although {holder:?} has it"))
 }
