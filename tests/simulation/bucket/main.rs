@@ -29,6 +29,12 @@ fn no_record_is_lost_and_no_object_leaks() {
     }
 }
 
+/// This seed has several unclean elections in a row, whose leaders commit no manifest.
+#[test]
+fn salvaged_records_outrank_the_log_of_an_earlier_unclean_leader() {
+    assert_eq!(run(328, None, &mut Vec::new()), Ok(()), "seed 328");
+}
+
 #[test]
 fn the_simulator_finds_each_seeded_mistake() {
     for mistake in Mistake::ALL {

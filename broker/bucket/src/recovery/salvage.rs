@@ -14,7 +14,7 @@ use crate::archiver::repair::copy_extents;
 use crate::archiver::writer::ManifestWriter;
 use crate::bucket::Bucket;
 use crate::error::BucketError;
-use crate::format::manifest::{Extent, epoch_at};
+use crate::format::manifest::{Extent, Manifest, epoch_at};
 use crate::format::piece::EpochStart;
 use crate::names::{PartitionKey, Rank, TAILS};
 use crate::rules::{self, LocalLog};
@@ -88,6 +88,8 @@ pub async fn salvage(
             continue;
         }
         gaps::fill(bucket, &mut writer, manifest).await?;
+        // These records are served from now on, so no log of an earlier leader may replace them.
+        manifest.leader_epoch = manifest.leader_epoch.max(elected.epoch_before(manifest));
         let name = writer.write(manifest).await?;
         if !found.lost.is_empty() {
             warn!(?key, offsets = ?found.lost, "the bucket lacks records");
@@ -98,15 +100,20 @@ pub async fn salvage(
 }
 
 impl Elected<'_> {
+    /// The highest leader epoch that a salvaged manifest may have. It stays one from before the
+    /// election, which the log has yet to agree with.
+    fn epoch_before(&self, manifest: &Manifest) -> i32 {
+        let LocalLog { leader_epoch, unclean_epoch, .. } = self.log;
+        if manifest.leader_epoch < unclean_epoch { unclean_epoch - 1 } else { leader_epoch - 1 }
+    }
+
     /// Fits what was found to the pointer and the election. Returns whether it is of any use.
     fn fits(&self, found: &mut Assembled) -> bool {
         let Self { log, epochs, pointer, .. } = self;
         found.advance_start(pointer.map_or(0, |pointer| pointer.start_offset));
         let manifest = &mut found.manifest;
-        // It is still a manifest from before the election, which the log has yet to agree with.
-        let is_unclean = manifest.leader_epoch < log.unclean_epoch;
-        let elected_in = if is_unclean { log.unclean_epoch } else { log.leader_epoch };
-        manifest.leader_epoch = manifest.leader_epoch.max(found.last_epoch.min(elected_in - 1));
+        let written_in = found.last_epoch.min(self.epoch_before(manifest));
+        manifest.leader_epoch = manifest.leader_epoch.max(written_in);
         let last_epoch = epoch_at(epochs, log.end - 1).filter(|_| log.start < log.end);
         // An earlier unclean leader has given those records up, and has taken others.
         let has_moved_on = last_epoch > Some(manifest.leader_epoch)
