@@ -10,9 +10,11 @@ use ottla_bucket::restore::cluster::{self, RestoreOptions};
 use ottla_bucket::restore::topic::{self, TopicRestore};
 use ottla_bucket::restore::{RestoredPartition, load_tree};
 use ottla_bucket::store::folder::FolderStore;
+use ottla_bucket::tails;
 use ottla_bucket::verify::verify;
 use ottla_client::admin::ElectionType;
 use ottla_client::producer::{Producer, ProducerOptions, ProducerRecord};
+use ottla_common::clock::wall_time_ms;
 use ottla_common::trash_requests;
 use ottla_common::types::{CONSUMER_OFFSETS, TopicPartition};
 
@@ -191,8 +193,8 @@ async fn a_leader_that_hands_over_before_its_stop_still_backs_up_its_records() {
     rig.produce(5).await;
     rig.brokers.stop_broker(rig.leader_id().unwrap()).await.unwrap();
     let bucket = rig.bucket().await;
-    let listed = ottla_bucket::tails::list(&bucket).await.unwrap();
-    let (all, _) = ottla_bucket::tails::load(&bucket, listed).await.unwrap();
+    let listed = tails::list(&bucket).await.unwrap();
+    let (all, _) = tails::load(&bucket, listed).await.unwrap();
     let entries = all.iter().flat_map(|tail| &tail.directory.entries);
     assert_eq!(entries.map(|entry| entry.piece.end_offset).max(), Some(5));
     rig.brokers.stop().await;
@@ -291,7 +293,7 @@ async fn no_trim_is_advised_for_a_hole_and_a_copy_has_the_rest() {
     wanted.allow_loss = true;
     let mut copy = topic::restore(&bucket, &tree, &wanted).await.unwrap().partitions.remove(0);
     assert_eq!((copy.gaps.pop(), copy.complete_at_ms), (Some(20..21), None));
-    until!(rig.replica(1, "copy").is_some());
+    until!(rig.pointer("copy").is_some());
     assert_eq!(rig.consume("copy").await, rig.committed);
     rig.brokers.stop().await;
 }
@@ -352,11 +354,19 @@ async fn trims_share_a_manifest_and_a_restore_knows_the_last() {
     rig.until_evicted().await;
     until_backed_up(&rig, TOPIC, 20).await;
     let bucket = rig.bucket().await;
-    let before = files_with(&rig, "/manifests/").len();
-    for offset in 1..=6 {
+    // The first gets a manifest at once. The tails tell of it until that is committed.
+    rig.admin.delete_records(&[(first(), 1)]).await.remove(0).1.unwrap();
+    let trimmed_at_ms = Some(wall_time_ms());
+    until!({
+        let (all, _) = tails::load(&bucket, tails::list(&bucket).await.unwrap()).await.unwrap();
+        let mut rounds = all.iter().map(|tail| &tail.directory);
+        rounds.any(|round| round.complete_at_ms > trimmed_at_ms && round.entries.is_empty())
+    });
+    let before = files_with(&rig, "/manifests/");
+    for offset in 2..=6 {
         rig.admin.delete_records(&[(first(), offset)]).await.remove(0).1.unwrap();
         until!(previewed(&bucket).await.start_offset == offset);
     }
-    assert!(files_with(&rig, "/manifests/").len() <= before + 1);
+    assert_eq!(files_with(&rig, "/manifests/"), before);
     rig.brokers.stop().await;
 }

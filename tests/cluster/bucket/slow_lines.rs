@@ -51,7 +51,7 @@ async fn a_copy_follows_records_whose_tail_is_deleted_meanwhile() {
     rig.alter(TIERED).await.unwrap();
     until!(tails.iter().all(|tail| !tail.exists()));
     assert_eq!(copying.await.unwrap().partitions[0].end_offset, 5);
-    until!(rig.replica(1, "copy").is_some());
+    until!(rig.pointer("copy").is_some());
     assert_eq!(rig.consume("copy").await, rig.committed);
     rig.brokers.stop().await;
 }
