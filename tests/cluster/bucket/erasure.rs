@@ -40,14 +40,20 @@ async fn with_a_victim_in_the_bucket(brokers: i32) -> Rig {
 /// Writes other keys until the disk has neither the value nor its tombstone.
 async fn until_compacted_away(rig: &Rig, broker: i32) {
     let folder = rig.brokers.folder(broker).join(format!("0/{TOPIC}-0"));
+    // During a swap, the records are only in a file with another suffix.
+    let list = || {
+        let suffixes = [".log", ".log.cleaned", ".log.swap"];
+        let mut all = files(&folder);
+        all.retain(|path| suffixes.iter().any(|suffix| path.to_str().unwrap().ends_with(suffix)));
+        all
+    };
     let mut number = 100;
     until!({
         number += 1;
         write(rig, &number.to_string(), Some(number)).await;
-        let mut segments = files(&folder);
-        segments.retain(|path| path.extension().is_some_and(|it| it == "log"));
-        // One that is being replaced may not be there.
-        segments.iter().all(|it| std::fs::read(it).is_ok_and(|it| !contains(&it, "victim")))
+        let segments = list();
+        let is_clean = |path| std::fs::read(path).is_ok_and(|bytes| !contains(&bytes, "victim"));
+        segments.iter().all(is_clean) && list() == segments
     });
 }
 
