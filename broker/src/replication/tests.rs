@@ -602,7 +602,7 @@ fn a_follower_deletes_only_what_its_leader_has_deleted() {
         partition.take_retention_role();
         log.delete_old_segments(1_000_000).unwrap()
     };
-    assert_eq!((delete(), log.log_start_offset()), (0, 0));
+    assert_eq!((delete(), log.local_start_offset()), (0, 0));
     let fetched = Fetched {
         leader_epoch: 0,
         records: bytes::Bytes::new(),
@@ -610,7 +610,7 @@ fn a_follower_deletes_only_what_its_leader_has_deleted() {
         log_start_offset: 2,
     };
     partition.append_fetched(fetched).unwrap();
-    assert_eq!((delete(), log.log_start_offset()), (2, 2));
+    assert_eq!((delete(), log.local_start_offset()), (2, 2));
     partition.apply(&PartitionImage { leader_epoch: 1, ..led_here() }, Some(0)).unwrap();
-    assert_eq!((delete(), log.log_start_offset()), (1, 3));
+    assert_eq!((delete(), log.local_start_offset()), (1, 3));
 }

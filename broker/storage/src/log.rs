@@ -372,7 +372,7 @@ impl Log {
 
     fn search_timestamps(&self, search: impl FnOnce(&TimestampSearch<'_>) -> Found) -> Found {
         self.folder.check_usable()?;
-        let start_offset = self.log_start_offset();
+        let start_offset = self.local_start_offset();
         let found = search(&TimestampSearch { segments: &self.segments.load(), start_offset });
         found.map_err(|error| self.folder.read_failed(error))
     }
@@ -382,8 +382,8 @@ impl Log {
         self.offsets.get()
     }
 
-    /// The first offset that may be read.
-    pub fn log_start_offset(&self) -> i64 {
+    /// The first offset that may be read from this disk. The bucket may have earlier ones.
+    pub fn local_start_offset(&self) -> i64 {
         self.offsets().start
     }
 
@@ -444,7 +444,7 @@ impl Log {
     /// The log start offset if the directory's checkpoint has to name it: recovery takes the base
     /// offset of the first segment otherwise.
     pub(crate) fn start_within_segment(&self) -> Option<i64> {
-        let start = self.log_start_offset();
+        let start = self.local_start_offset();
         let first = self.segments.load().first().map(|segment| segment.base_offset());
         (first != Some(start)).then_some(start)
     }
@@ -548,13 +548,13 @@ impl Log {
     }
 
     pub fn has_unwritten_start(&self) -> bool {
-        let start = self.log_start_offset();
+        let start = self.local_start_offset();
         self.written_start.get(start, self.dir().checkpoints()) < start
     }
 
     /// The log start offset that a restart would find.
     pub fn written_start_offset(&self) -> i64 {
-        self.written_start.get(self.log_start_offset(), self.dir().checkpoints())
+        self.written_start.get(self.local_start_offset(), self.dir().checkpoints())
     }
 
     /// Whether this replica follows a leader, which then decides what retention deletes.

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 /// A log's offsets at one moment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogOffsets {
-    /// The first offset that may be read.
+    /// The first offset that may be read from this disk. The bucket may have earlier ones.
     pub start: i64,
     /// Everything before it was on disk, with its indexes, when the last checkpoint was prepared.
     pub recovery_point: i64,

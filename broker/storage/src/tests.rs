@@ -184,7 +184,7 @@ fn read_all(log: &Log, mut offset: i64) -> Vec<RecordBatch> {
 }
 
 fn offsets_of(log: &Log) -> Vec<i64> {
-    let found = read_all(log, log.log_start_offset());
+    let found = read_all(log, log.local_start_offset());
     let records = found.iter().flat_map(|batch| batch.records(RecordLimits::default()));
     records.map(|record| record.unwrap().offset).collect()
 }

@@ -220,11 +220,11 @@ async fn an_earlier_adoption_deletes_nothing_until_it_is_confirmed() {
         tokio::time::timeout(TIMEOUT, wait).await.unwrap();
     };
     until(&|| logs.iter().all(|log| log.config().retention_ms == 1)).await;
-    assert!(logs.iter().all(|log| !log.config().cleanup_delete && log.log_start_offset() == 37));
+    assert!(logs.iter().all(|log| !log.config().cleanup_delete && log.local_start_offset() == 37));
 
     site.eventually("adopt confirm").await;
     // The followers learn it from the leader, although nothing is written.
-    until(&|| logs.iter().all(|log| log.log_start_offset() > 37)).await;
+    until(&|| logs.iter().all(|log| log.local_start_offset() > 37)).await;
     let differences = site.ottla("adopt verify", "").await.unwrap_err();
     assert!(differences.contains("trimmed"), "{differences}");
     site.stop_brokers().await;

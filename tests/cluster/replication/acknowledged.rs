@@ -207,7 +207,7 @@ async fn records_are_deleted_on_all_replicas_before_the_response() {
     assert!(matches!(deleted.as_slice(), [(_, Ok(7))]), "{deleted:?}");
     for id in 1..=3 {
         let log = brokers.broker(id).parts().replicas.logs().log(&name).unwrap();
-        assert_eq!(log.log_start_offset(), 7, "broker {id}");
+        assert_eq!(log.local_start_offset(), 7, "broker {id}");
     }
     brokers.stop().await;
 }

@@ -80,7 +80,7 @@ impl Partition {
         if !log.missing_offsets().is_empty() {
             log.refetch_missing()?;
         }
-        if (log.log_start_offset()..=log.log_end_offset()).contains(&refill.from) {
+        if (log.local_start_offset()..=log.log_end_offset()).contains(&refill.from) {
             log.truncate_to(refill.from)?;
         } else {
             log.truncate_fully_and_start_at(refill.from)?;

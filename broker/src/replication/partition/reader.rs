@@ -126,7 +126,9 @@ impl Partition {
         let found = self.log().look_up_keys(hashes, offsets.clone(), IndexShape::default());
         // Afterwards, because of evictions meanwhile. The bucket has no key indexes.
         match self.is_remote(offsets.start) {
-            true => Candidates::all(offsets.start..offsets.end.min(self.log().log_start_offset())),
+            true => {
+                Candidates::all(offsets.start..offsets.end.min(self.log().local_start_offset()))
+            }
             false => found,
         }
     }
@@ -176,7 +178,7 @@ impl Partition {
         }
         let filled = self.fill(&mut read, log, request, upper_bound);
         // Afterwards: a read that meets an eviction finds the records behind the evicted ones.
-        let local_start = log.log_start_offset();
+        let local_start = log.local_start_offset();
         let log_start_offset = self.start_with(log, local_start).unwrap_or(0);
         let code = ErrorCode::OffsetOutOfRange;
         let out_of_range = ReadRefused { code, high_watermark, log_start_offset };

@@ -141,7 +141,7 @@ impl Partition {
                 at(start, self.epoch_at(start))
             }
             outcome::EARLIEST_LOCAL => {
-                let start = log.log_start_offset().max(self.log_start_offset());
+                let start = log.local_start_offset().max(self.log_start_offset());
                 at(start, self.epoch_at(start))
             }
             outcome::MAX_TIMESTAMP | 0.. => self.search_time(timestamp),
@@ -186,7 +186,7 @@ impl Partition {
                 return Ok(Some(at(start, self.epoch_at(start))));
             }
             outcome::EARLIEST_LOCAL => {
-                let start = self.log().log_start_offset().max(self.log_start_offset());
+                let start = self.log().local_start_offset().max(self.log_start_offset());
                 return Ok(Some(at(start, self.epoch_at(start))));
             }
             outcome::MAX_TIMESTAMP | 0.. => self.search_time(timestamp)?,

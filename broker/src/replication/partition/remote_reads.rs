@@ -57,7 +57,7 @@ impl Partition {
         if chunk.batches.is_empty() {
             // Compaction has left nothing up to the manifest's end, but the log may have more.
             chunk.next_offset =
-                chunk.next_offset.min(self.log().log_start_offset().max(read.offset));
+                chunk.next_offset.min(self.log().local_start_offset().max(read.offset));
         }
         Ok(chunk)
     }
@@ -113,7 +113,7 @@ impl Partition {
     }
 
     pub(super) fn is_remote(&self, offset: i64) -> bool {
-        offset < self.log().log_start_offset() && self.has_remote_part()
+        offset < self.log().local_start_offset() && self.has_remote_part()
     }
 
     /// Waits until the cache has the answer to a read.
@@ -144,7 +144,7 @@ impl Partition {
 
     /// The offsets that are only in the bucket.
     fn remote_offsets(&self) -> Range<i64> {
-        self.log_start_offset()..self.log().log_start_offset()
+        self.log_start_offset()..self.log().local_start_offset()
     }
 
     /// Looks for a time, or for the largest timestamp, in the bucket.
@@ -201,7 +201,7 @@ impl Partition {
         timestamp: i64,
     ) -> Result<Option<TimestampedOffset>, ErrorCode> {
         let (local, offsets) = loop {
-            let searched_from = self.log().log_start_offset();
+            let searched_from = self.log().local_start_offset();
             let (local, offsets) = (self.find_local(timestamp)?, self.remote_offsets());
             // Otherwise records were downloaded meanwhile, and neither search would cover them.
             if offsets.end >= searched_from {

@@ -85,7 +85,7 @@ impl Partition {
         else {
             return Some(pointer);
         };
-        let local_start = self.log().log_start_offset();
+        let local_start = self.log().local_start_offset();
         let start_offset =
             if cut < local_start { local_start } else { pointer.start_offset.min(cut) };
         let end_offset = pointer.end_offset.min(cut).max(start_offset);
@@ -117,13 +117,13 @@ impl Partition {
     /// The first offset that may be read; `None` while that is unknown.
     pub(super) fn known_start(&self) -> Option<i64> {
         let log = self.log();
-        self.start_with(&log, log.log_start_offset())
+        self.start_with(&log, log.local_start_offset())
     }
 
     /// Whether some records are only in the bucket.
     pub(crate) fn has_remote_part(&self) -> bool {
         let log = self.log();
-        self.has_remote_part_before(&log, log.log_start_offset())
+        self.has_remote_part_before(&log, log.local_start_offset())
     }
 
     pub(super) fn has_remote_part_before(&self, log: &Log, local_start: i64) -> bool {
@@ -286,7 +286,7 @@ impl Partition {
             return false;
         }
         let log = self.log();
-        let start = log.log_start_offset();
+        let start = log.local_start_offset();
         let is_at_remote_end = self.pointer().is_some_and(|pointer| {
             (pointer.end_offset, pointer.last_epoch) == (end.offset, end.epoch)
         });
@@ -381,7 +381,7 @@ impl Partition {
 
     /// Whether the pointer starts behind the log, whose first records are thus deleted.
     pub(crate) fn has_deleted_records(&self) -> bool {
-        self.log_start_offset() > self.log().log_start_offset()
+        self.log_start_offset() > self.log().local_start_offset()
     }
 
     /// Waits for the disk.

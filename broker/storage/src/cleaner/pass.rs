@@ -82,7 +82,7 @@ pub(crate) fn view(log: &Log) -> Result<LogView, StorageError> {
     }
     Ok(LogView {
         segments: views,
-        start_offset: log.log_start_offset(),
+        start_offset: log.local_start_offset(),
         last_stable_offset: log.last_stable_offset(),
         cleaned_offset,
         tombstones_due_ms: wants_first

@@ -90,7 +90,7 @@ impl Log {
     /// back since, and must not pass for deleted.
     pub fn was_evicted_before(&self, start: i64) -> bool {
         // In this order: the start falls before the mark is removed.
-        self.is_evicted() || self.log_start_offset() < start
+        self.is_evicted() || self.local_start_offset() < start
     }
 
     /// On disk when this returns.
@@ -176,7 +176,7 @@ impl Log {
     /// The log's start with the producers there, as far as a snapshot has them.
     pub fn start_with_producers(&self) -> Result<(i64, ProducerSeed), StorageError> {
         let _writer = self.writer()?;
-        let start = self.log_start_offset();
+        let start = self.local_start_offset();
         let read = snapshot::read(self.folder.file_system(), self.folder(), start)?;
         Ok((start, ProducerSeed(read.unwrap_or_default())))
     }

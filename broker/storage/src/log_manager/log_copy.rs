@@ -56,7 +56,7 @@ impl Log {
         self.set_high_watermark(source.high_watermark());
         // The copy evicts later, where its own segments end. Downloads could not continue a log
         // that starts inside of a segment, and no snapshot would have the producers there.
-        let start = source.log_start_offset();
+        let start = source.local_start_offset();
         if !source.was_evicted_before(start) {
             self.advance_log_start_offset(start.min(self.high_watermark()))?;
         }
@@ -77,7 +77,7 @@ impl Log {
             return self.truncate_fully_and_start_at(from.start);
         }
         let Some(latest) = self.latest_leader_epoch() else {
-            let is_empty = self.log_start_offset() == self.log_end_offset();
+            let is_empty = self.local_start_offset() == self.log_end_offset();
             return match is_empty || self.log_end_offset() <= from.end {
                 true => Ok(()),
                 false => self.truncate_to(from.end),

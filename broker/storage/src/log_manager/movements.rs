@@ -162,7 +162,7 @@ impl LogManager {
         let log = Arc::new(reopened.inspect_err(|error| dir.fail_unless_shortage(error))?);
         log.set_config(old.config());
         log.set_high_watermark(old.high_watermark());
-        let start = old.log_start_offset();
+        let start = old.local_start_offset();
         self.logs.write().online.insert(topic_partition.clone(), log.clone());
         log.advance_log_start_offset(start)?;
         info!(log = %topic_partition, to = %dir.path().display(), "moved to another directory");

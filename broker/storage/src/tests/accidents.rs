@@ -38,7 +38,7 @@ struct Seen {
 fn seen(log: &Log) -> Seen {
     Seen {
         topic_id: log.topic_id(),
-        start: log.log_start_offset(),
+        start: log.local_start_offset(),
         offsets: offsets_of(log),
         aborted: log.aborted_transactions(0, log.log_end_offset()).unwrap(),
         epochs: log.epochs().epochs(),

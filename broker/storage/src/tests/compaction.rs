@@ -82,7 +82,7 @@ type Found = (i64, String, Option<String>);
 
 fn found(log: &Log) -> Vec<Found> {
     let text = |bytes: &Bytes| String::from_utf8(bytes.to_vec()).unwrap();
-    let batches = read_all(log, log.log_start_offset());
+    let batches = read_all(log, log.local_start_offset());
     let data = batches.iter().filter(|batch| !batch.header.is_control());
     let records = data.flat_map(|batch| batch.records(RecordLimits::default()));
     records
@@ -120,7 +120,7 @@ fn the_newest_record_of_each_key_stays_where_it_is() {
     assert_eq!((done.end_offset, done.keys), (6, 4));
     assert_eq!((done.segments_before, done.segments_after), (2, 1));
     assert_eq!(contents(&log), "c=1@2 a=2@3 d=1@4 b=2@5 c=2@6", "the active segment is left alone");
-    assert_eq!((log.log_start_offset(), log.log_end_offset()), (0, 7));
+    assert_eq!((log.local_start_offset(), log.log_end_offset()), (0, 7));
     let path = fixture.folder.path().join("cleaner-offset-checkpoint");
     assert_eq!(std::fs::read_to_string(&path).unwrap().trim_end(), "0\n1\nt 0 6");
     assert!(clean_at(&log, NOW_MS, 1 << 16).is_none(), "nothing is dirty");
@@ -667,7 +667,7 @@ fn random_log(log: &Log, model: &mut Model, seed: u64) {
 }
 
 fn check(log: &Log, model: &Model, cleaned: i64) {
-    let batches = read_all(log, log.log_start_offset());
+    let batches = read_all(log, log.local_start_offset());
     let data = batches.iter().filter(|batch| !batch.header.is_control());
     let records: Vec<_> = data
         .flat_map(|batch| batch.records(RecordLimits::default()))

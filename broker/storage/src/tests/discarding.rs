@@ -125,7 +125,7 @@ fn a_deleted_log_comes_back_as_it_was_after_a_crash() {
     assert!(other.is_closed() && manager.trashed(ID, false).is_empty());
     drop((manager, log, other));
     let log = assigned(&open(dir.path()), ID);
-    assert_eq!((log.log_start_offset(), log.high_watermark(), log.log_end_offset()), (4, 10, 10));
+    assert_eq!((log.local_start_offset(), log.high_watermark(), log.log_end_offset()), (4, 10, 10));
     assert!(append(&log, idempotent(2, 10, 1)).is_err(), "the producer's epoch has not gone back");
     assert!(append(&log, idempotent(3, 0, 10)).unwrap().duplicate);
 }
@@ -189,7 +189,7 @@ fn the_starts_of_many_logs_are_written_once() {
     assert!(logs.iter().all(|log| log.written_start_offset() == 4));
     assert_eq!(faults.count(FileOperation::Rename, &format!("{LOG_START_FILE}.tmp")), 1);
     drop((manager, logs));
-    assert!(open(dir.path()).logs().iter().all(|log| log.log_start_offset() == 4));
+    assert!(open(dir.path()).logs().iter().all(|log| log.local_start_offset() == 4));
 }
 
 #[test]

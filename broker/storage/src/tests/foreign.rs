@@ -57,7 +57,7 @@ fn read(path: &Path) -> i64 {
     println!("clean: {}, damaged: {:?}", manager.was_clean_start(), manager.damaged());
     let mut all = 0;
     for log in manager.logs() {
-        let batches = read_all(&log, log.log_start_offset());
+        let batches = read_all(&log, log.local_start_offset());
         let records = batches.iter().flat_map(|b| b.records(RecordLimits::default()));
         let records: i64 = records.map(|record| record.map(|_| 1).unwrap()).sum();
         all += records;

@@ -147,5 +147,5 @@ fn deleted_records_are_reported_only_once_that_is_on_disk() {
     disk.is_crowded.store(false, Ordering::Relaxed);
     assert_eq!(log.advance_log_start_offset(5).unwrap(), Some(5));
     drop((manager, log));
-    assert_eq!(disk.open().logs()[0].log_start_offset(), 5);
+    assert_eq!(disk.open().logs()[0].local_start_offset(), 5);
 }

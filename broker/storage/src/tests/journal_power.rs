@@ -96,7 +96,7 @@ impl State {
 }
 
 fn batches_of(log: &Log) -> Vec<Bytes> {
-    read_all(log, log.log_start_offset()).into_iter().map(|batch| batch.bytes).collect()
+    read_all(log, log.local_start_offset()).into_iter().map(|batch| batch.bytes).collect()
 }
 
 struct Run {

@@ -32,7 +32,7 @@ impl Model {
 
 fn check(log: &Log, model: &Model, random: &mut fastrand::Rng) {
     let expected = model.offsets();
-    assert_eq!((log.log_start_offset(), log.log_end_offset()), (model.start, model.end));
+    assert_eq!((log.local_start_offset(), log.log_end_offset()), (model.start, model.end));
     let found = read_all(log, model.start);
     let offsets: Vec<_> =
         found.iter().flat_map(|b| b.header.base_offset..b.header.next_offset()).collect();
@@ -119,7 +119,7 @@ fn run(seed: u64) {
                 assert_eq!(log.advance_log_start_offset(offset).unwrap(), Some(offset));
                 model.start = model.start.max(offset);
                 log.delete_old_segments(NOW_MS).unwrap();
-                model.start = log.log_start_offset();
+                model.start = log.local_start_offset();
             }
             clean => {
                 let was_clean = clean % 2 == 0;
@@ -143,7 +143,7 @@ fn run(seed: u64) {
             }
         }
         check(&log, &model, &mut random);
-        assert!(log.log_start_offset() == model.start, "step {step}");
+        assert!(log.local_start_offset() == model.start, "step {step}");
     }
 }
 

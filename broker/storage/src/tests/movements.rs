@@ -148,10 +148,10 @@ fn a_copy_is_truncated_with_its_log() {
     log.set_high_watermark(24);
     log.advance_log_start_offset(21).unwrap();
     moved.copy_all();
-    assert_eq!((moved.future().log_start_offset(), moved.future().log_end_offset()), (21, 24));
+    assert_eq!((moved.future().local_start_offset(), moved.future().log_end_offset()), (21, 24));
     log.truncate_fully_and_start_at(100).unwrap();
     moved.copy_all();
-    assert_eq!((moved.future().log_start_offset(), moved.future().log_end_offset()), (100, 100));
+    assert_eq!((moved.future().local_start_offset(), moved.future().log_end_offset()), (100, 100));
 }
 
 #[test]
@@ -254,5 +254,5 @@ fn an_eviction_during_a_move_does_not_start_the_copy_inside_of_a_segment() {
     moved.copy_all();
     assert!(moved.future().is_evicted());
     assert_eq!(offsets_of(&moved.future()), Vec::from_iter(0..18));
-    assert!(moved.future().has_segment_at(log.log_start_offset()));
+    assert!(moved.future().has_segment_at(log.local_start_offset()));
 }

@@ -35,11 +35,11 @@ fn records_that_do_not_end_at_the_start_leave_no_files() {
 fn a_start_that_was_read_before_the_records_came_back_is_no_deletion() {
     let fixture = Fixture::new(compacted());
     let (log, records) = evicted(&fixture);
-    let old_start = log.log_start_offset();
+    let old_start = log.local_start_offset();
     assert!(log.prepend(records, NOW_MS).unwrap());
     log.set_evicted(false).unwrap();
     assert!(log.was_evicted_before(old_start));
-    assert!(!log.was_evicted_before(log.log_start_offset()));
+    assert!(!log.was_evicted_before(log.local_start_offset()));
 }
 
 #[test]

@@ -267,7 +267,7 @@ fn a_log_without_records_needs_no_topic_id() {
     fixture.open().truncate_fully_and_start_at(7).unwrap();
     std::fs::write(fixture.path(PARTITION_METADATA_FILE), "").unwrap();
     let log = fixture.open();
-    assert_eq!((log.log_start_offset(), log.log_end_offset(), log.topic_id()), (7, 7, None));
+    assert_eq!((log.local_start_offset(), log.log_end_offset(), log.topic_id()), (7, 7, None));
 }
 
 #[test]
@@ -334,6 +334,6 @@ fn a_log_that_lost_its_records_continues_at_its_start_offset() {
     filled(&fixture);
     let options = OpenOptions { log_start_offset: 100, high_watermark: 120, ..crashed(0) };
     let log = fixture.try_open(options).unwrap();
-    assert_eq!((log.log_start_offset(), log.log_end_offset()), (100, 100));
+    assert_eq!((log.local_start_offset(), log.log_end_offset()), (100, 100));
     assert_eq!(append(&log, idempotent(0, 500, 1)).unwrap().first_offset, 100);
 }

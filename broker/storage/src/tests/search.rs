@@ -50,7 +50,7 @@ fn search_of(filter: &Filter, offsets: Range<i64>) -> LogSearch<'_> {
 }
 
 fn search_all(log: &Log, filter: &str) -> LogMatches {
-    let offsets = log.log_start_offset()..log.log_end_offset();
+    let offsets = log.local_start_offset()..log.log_end_offset();
     search_of(&parse(filter), offsets).run(log).unwrap()
 }
 
@@ -64,7 +64,7 @@ fn returned(found: &LogMatches) -> Vec<(i64, Bytes)> {
 /// The offsets and keys of what a consumer reads with `read_committed`, by the markers alone.
 fn consumed(log: &Log) -> Vec<(i64, Bytes)> {
     let (mut visible, mut open) = (Vec::new(), Vec::new());
-    for batch in read_all(log, log.log_start_offset()) {
+    for batch in read_all(log, log.local_start_offset()) {
         let id = batch.header.producer_id;
         for record in batch.records(RecordLimits::default()).map(Result::unwrap) {
             let key = record.key.unwrap();
@@ -92,7 +92,7 @@ fn index_files(folder: &Path) -> Vec<PathBuf> {
 /// Returns whether an index was used.
 fn check(log: &Log, random: &mut fastrand::Rng) -> bool {
     let (all, mut used_index) = (consumed(log), false);
-    let (start, end) = (log.log_start_offset(), log.last_stable_offset());
+    let (start, end) = (log.local_start_offset(), log.last_stable_offset());
     for _ in 0..3 {
         let key = format!("k{}", random.u32(0..40));
         let from = random.i64(start..=end);
@@ -152,7 +152,7 @@ fn run(seed: u64) -> usize {
     // Offsets between transactions, at which the log may be cut.
     let mut ends = vec![0];
     for step in 0..120 {
-        let (start, folder) = (log.log_start_offset(), log.folder().to_owned());
+        let (start, folder) = (log.local_start_offset(), log.folder().to_owned());
         let saved: Vec<_> =
             index_files(&folder).into_iter().map(|it| (std::fs::read(&it).unwrap(), it)).collect();
         ends.retain(|end| (start.max(log.offsets().cleaned)..=log.log_end_offset()).contains(end));

@@ -362,7 +362,7 @@ fn write_marker(log: &Log, model: &mut Model, random: &mut fastrand::Rng) {
 }
 
 fn check(log: &Log, model: &Model, random: &mut fastrand::Rng) {
-    assert_eq!((log.log_start_offset(), log.log_end_offset()), (model.start, model.end()));
+    assert_eq!((log.local_start_offset(), log.log_end_offset()), (model.start, model.end()));
     assert_eq!(log.high_watermark(), model.high_watermark);
     assert_eq!(log.last_stable_offset(), model.last_stable_offset());
     let transactions = model.transactions();

@@ -186,7 +186,7 @@ fn a_follower_may_start_inside_a_batch() {
     let bytes = read_all(&from, 7).remove(0).bytes;
     let info = to.append_as_follower(bytes, NOW_MS).unwrap();
     assert_eq!((info.first_offset, info.last_offset, info.log_start_offset), (5, 9, 7));
-    assert_eq!((to.log_start_offset(), to.log_end_offset()), (7, 10));
+    assert_eq!((to.local_start_offset(), to.log_end_offset()), (7, 10));
     assert_eq!(read_all(&to, 7).len(), 1);
 }
 
@@ -250,7 +250,7 @@ fn truncation_takes_records_epochs_and_producers_back() {
     assert_eq!(offsets_of(&log), [0, 1, 2, 3]);
     assert_eq!(log.end_offset_for_leader_epoch(3), (1, 2));
     log.truncate_fully_and_start_at(1000).unwrap();
-    assert_eq!((log.log_start_offset(), log.log_end_offset()), (1000, 1000));
+    assert_eq!((log.local_start_offset(), log.log_end_offset()), (1000, 1000));
     assert_eq!(log.latest_leader_epoch(), None);
     assert_eq!(append(&log, idempotent(0, 77, 1)).unwrap().first_offset, 1000);
     log.remove_deleted_files(NOW_MS);
@@ -305,7 +305,7 @@ fn retention_deletes_whole_segments_below_the_high_watermark() {
     assert_eq!(offsets_of(&log), [3]);
     log.set_config(Arc::new(LogConfig { retention_ms: 100, ..config }));
     assert_eq!(log.delete_old_segments(NOW_MS + 700).unwrap(), 1, "the active one is old too");
-    assert_eq!((log.log_start_offset(), log.log_end_offset()), (4, 4));
+    assert_eq!((log.local_start_offset(), log.log_end_offset()), (4, 4));
     assert_eq!(append(&log, plain(1, NOW_MS)).unwrap().first_offset, 4);
 }
 
