@@ -29,6 +29,7 @@ pub mod mirror;
 pub mod name_pattern;
 pub mod net;
 pub mod oidc;
+pub mod panics;
 pub mod placement;
 pub mod principal;
 pub mod problems;

@@ -7,11 +7,14 @@ use futures_util::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::panics::PanicAlarm;
+
 /// A server's stop signal and the tasks that it waits for. Clones share both.
 #[derive(Clone, Debug, Default)]
 pub struct Shutdown {
     token: CancellationToken,
     tasks: TaskTracker,
+    panics: PanicAlarm,
 }
 
 impl Shutdown {
@@ -20,14 +23,35 @@ impl Shutdown {
     }
 
     /// Spawns a task that [`Shutdown::finish`] waits for. The task itself must watch for the
-    /// signal.
+    /// signal. If it panics, [`Shutdown::panics`] is raised.
+    #[track_caller]
     pub fn spawn<F>(&self, task: F) -> tokio::task::JoinHandle<F::Output>
+    where
+        F: Future + Send + 'static,
+        F::Output: Send + 'static,
+    {
+        let guard = self.panics.guard();
+        let task: BoxFuture<'static, F::Output> = Box::pin(task);
+        self.spawn_isolated(async move {
+            let _guard = guard;
+            task.await
+        })
+    }
+
+    /// [`Shutdown::spawn`] for the task of one connection or request. A panic ends only that task,
+    /// so that a client cannot stop the server with it.
+    pub fn spawn_isolated<F>(&self, task: F) -> tokio::task::JoinHandle<F::Output>
     where
         F: Future + Send + 'static,
         F::Output: Send + 'static,
     {
         // Boxed, so that Tokio's task code is compiled per output type, not per future type.
         self.tasks.spawn::<BoxFuture<'static, F::Output>>(Box::pin(task))
+    }
+
+    /// The owner of the server must stop it when this is raised. Children share it.
+    pub fn panics(&self) -> &PanicAlarm {
+        &self.panics
     }
 
     /// Gives the signal. Further calls have no effect.
@@ -47,7 +71,11 @@ impl Shutdown {
     /// A separate signal for a part that may stop earlier. The parent's signal stops it too, but
     /// the parent's `finish` does not wait for the child's tasks.
     pub fn child(&self) -> Self {
-        Self { token: self.token.child_token(), tasks: TaskTracker::new() }
+        Self {
+            token: self.token.child_token(),
+            tasks: TaskTracker::new(),
+            panics: self.panics.clone(),
+        }
     }
 
     /// Gives the signal and waits at most `timeout` for the tasks. Returns whether all have
@@ -84,5 +112,22 @@ mod tests {
         let signalled = super::signalled();
         kill_process(getpid(), Signal::TERM).unwrap();
         signalled.await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn only_a_panic_of_a_task_that_is_not_isolated_raises_the_alarm() {
+        let shutdown = super::Shutdown::new();
+        shutdown.spawn(async {}).await.unwrap();
+        let cancelled = shutdown.spawn(std::future::pending::<()>());
+        cancelled.abort();
+        assert_eq!(crate::panics::propagate(cancelled.await), None);
+        shutdown.spawn_isolated(async { panic!("in a request") }).await.unwrap_err();
+        shutdown.panics().check().unwrap();
+
+        shutdown.child().spawn(async {
+            crate::panics::propagate::<()>(tokio::spawn(async { panic!("in a round") }).await)
+        });
+        let message = shutdown.panics().raised().await.to_string();
+        assert!(message.contains(file!()), "{message}");
     }
 }

@@ -120,7 +120,7 @@ impl Server {
             };
             let (server, stop) = (Arc::clone(&self), shutdown.clone());
             let is_kept_alive = self.options.idle_timeout.is_some();
-            shutdown.spawn(async move {
+            shutdown.spawn_isolated(async move {
                 tokio::select! {
                     served = server.converse(socket, peer) => if let Err(error) = served {
                         tracing::debug!(%peer, %error, "HTTP connection broke");
