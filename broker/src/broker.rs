@@ -39,7 +39,7 @@ use ottla_common::coordination::client::Client;
 use ottla_common::problems::Problems;
 use ottla_common::shutdown::Shutdown;
 use ottla_common::tasks;
-use ottla_common::types::BrokerId;
+use ottla_common::types::{BrokerEpoch, BrokerId};
 use ottla_metadata::config::broker::BrokerConfig;
 use ottla_metadata::contact;
 use ottla_metadata::registration_lease::RegistrationLease;
@@ -85,7 +85,7 @@ pub struct RunningBroker {
     /// Keeps a counter (generation) for each log directory, in the directory and in the tree. A
     /// directory that is behind the tree at startup was replaced by an older copy.
     directories: DirectoryRecord,
-    broker_epoch: watch::Receiver<Option<i64>>,
+    broker_epoch: watch::Receiver<Option<BrokerEpoch>>,
     /// Stops listeners and connections. Fires before `background`, whose tasks requests need.
     serving: Shutdown,
     background: Shutdown,
@@ -277,7 +277,7 @@ impl RunningBroker {
         if !self.background.finish(STOP_TIMEOUT).await {
             warn!("background tasks did not stop within {STOP_TIMEOUT:?}");
         }
-        let broker_epoch = self.broker_epoch.borrow().unwrap_or(-1);
+        let broker_epoch = self.broker_epoch.borrow().unwrap_or(BrokerEpoch::NONE);
         // From here on, a copy of the log directories that was made while the broker ran is
         // outdated. The broker can also stop without a coordinator.
         let image = self.parts.image.load();
@@ -292,7 +292,7 @@ impl RunningBroker {
         let replicas = self.parts.replicas.clone();
         let close = move || {
             replicas.stop_moves();
-            replicas.logs().close(broker_epoch);
+            replicas.logs().close(broker_epoch.0);
         };
         if tasks::spawn_blocking(close).await.is_err() {
             warn!("closing the logs failed");

@@ -30,7 +30,7 @@ use ottla_common::net::SharedLimits;
 use ottla_common::process::process_metrics::ProcessMetrics;
 use ottla_common::protected_mode::ProtectedMode;
 use ottla_common::tasks;
-use ottla_common::types::TopicPartition;
+use ottla_common::types::{BrokerEpoch, TopicPartition};
 use ottla_metadata::limits::{METRICS_GROUP_SERIES_MAX, METRICS_PARTITION_SERIES_MAX};
 use ottla_protocol::ApiKey;
 use prometheus_client::collector::Collector;
@@ -52,7 +52,7 @@ use usage::UsageFigures;
 pub(crate) struct BrokerPages {
     pub parts: Arc<Parts>,
     /// The broker epoch; `None` while this broker is not registered.
-    pub broker_epoch: watch::Receiver<Option<i64>>,
+    pub broker_epoch: watch::Receiver<Option<BrokerEpoch>>,
     pub connections: [SharedLimits; 2],
     /// Every limit that can refuse a connection.
     pub connection_limits: Vec<SharedLimits>,

@@ -44,6 +44,7 @@ pub(crate) mod read_replica;
 pub(crate) mod remote;
 pub(crate) mod replica_manager;
 pub mod resignation;
+pub mod role;
 pub mod settings;
 pub(crate) mod throttle;
 pub(crate) mod waiting;

@@ -48,6 +48,10 @@ integer_id! {
     BrokerId(i32)
 }
 integer_id! {
+    /// Identifies one registration of a broker: the zxid that created its node.
+    BrokerEpoch(i64)
+}
+integer_id! {
     /// A member of a coordinator ensemble.
     MemberId(u64)
 }
@@ -62,6 +66,16 @@ integer_id! {
 integer_id! {
     /// An idempotent producer (KIP-98); `-1` means none.
     ProducerId(i64)
+}
+
+impl BrokerEpoch {
+    /// Before all registrations.
+    pub const NONE: Self = Self(-1);
+
+    /// Whether the broker had registered when the change `zxid` was made.
+    pub fn began_by(self, zxid: Zxid) -> bool {
+        self.0 <= zxid.0
+    }
 }
 
 impl ProducerId {

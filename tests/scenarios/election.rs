@@ -29,7 +29,7 @@ use ottla_broker::controller::election::{
 };
 use ottla_broker::controller::reassignment;
 use ottla_common::cluster_tree::{DiskCondition, PartitionAssignment};
-use ottla_common::types::{BrokerId, Zxid};
+use ottla_common::types::{BrokerEpoch, BrokerId, Zxid};
 use ottla_metadata::eligible::{InSyncAndEligible, eligible_after};
 use ottla_metadata::image::PartitionImage;
 use ottla_tests::datadriven::{self, Step};
@@ -176,7 +176,7 @@ impl World {
     fn register(&mut self, broker: BrokerId) {
         self.zxid += 1;
         let presence = Presence {
-            broker_epoch: self.zxid,
+            broker_epoch: BrokerEpoch(self.zxid),
             is_leaving: false,
             awaits_keys: false,
             disk: DiskCondition::Healthy,

@@ -30,7 +30,7 @@ use ottla_common::cluster_tree::{
     TreePath,
 };
 use ottla_common::scram::{ScramCredential, ScramMechanism, credential_id};
-use ottla_common::types::{BrokerId, TopicId, Zxid, is_internal_name};
+use ottla_common::types::{BrokerEpoch, BrokerId, TopicId, Zxid, is_internal_name};
 
 use super::features::{FinalizedLevels, MetadataKind};
 pub use crate::config::Overrides;
@@ -113,7 +113,7 @@ pub struct Guarded<T> {
 pub struct BrokerImage {
     pub id: BrokerId,
     /// The czxid of the registration. Each start of a broker has a higher one.
-    pub broker_epoch: i64,
+    pub broker_epoch: BrokerEpoch,
     pub listeners: Vec<Endpoint>,
     pub rack: Option<String>,
     /// Whether the broker is in controlled shutdown.
@@ -131,7 +131,7 @@ impl BrokerImage {
         let (listeners, rack) = (Vec::new(), None);
         Arc::new(Self {
             id,
-            broker_epoch: 1000,
+            broker_epoch: BrokerEpoch(1000),
             listeners,
             rack,
             shutting_down: false,

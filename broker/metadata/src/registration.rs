@@ -13,7 +13,7 @@ use ottla_common::cluster_tree::BrokerRegistration;
 use ottla_common::coordination::client::{Client, CoordinationClientError};
 use ottla_common::coordination::protocol::{CoordinationError, CreateMode, Op, Stat};
 use ottla_common::shutdown::Shutdown;
-use ottla_common::types::{BrokerId, Zxid};
+use ottla_common::types::{BrokerEpoch, BrokerId, Zxid};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::{error, info, warn};
@@ -57,7 +57,7 @@ impl Registrar {
                     info!(%broker_id, broker_epoch = stat.czxid.0, "registered broker");
                     // Lets `RegistrationLease` tell whether the node's session has expired since.
                     expired_before.store(expired_sessions, Ordering::Release);
-                    broker_epoch.send_replace(Some(stat.czxid.0));
+                    broker_epoch.send_replace(Some(BrokerEpoch(stat.czxid.0)));
                     tokio::select! {
                         () = shutdown.stopped() => return,
                         () = client.session_lost(expired_sessions) => {
@@ -139,7 +139,7 @@ impl Registrar {
         loop {
             let image = self.image.load();
             let shown = image.brokers.get(broker_id).map(|own| own.broker_epoch);
-            if shown != Some(czxid.0) {
+            if shown != Some(BrokerEpoch(czxid.0)) {
                 // Ask the coordinator to be sure: the image may be older than the node.
                 match client.exists(&path).await {
                     Ok(Some(stat)) if stat.czxid == czxid => {}
@@ -170,7 +170,7 @@ impl Registrar {
         czxid: Zxid,
     ) -> Result<(), CoordinationClientError> {
         let PreviousRegistration { client, broker_id, .. } = &self.previous;
-        let own = image.brokers.get(broker_id).filter(|own| own.broker_epoch == czxid.0);
+        let own = image.brokers.get(broker_id).filter(|own| own.broker_epoch.0 == czxid.0);
         let Some(own) = own else { return Ok(()) };
         let path = BrokerRegistration::path(*broker_id);
         let is_leaving = || self.is_leaving.load(Ordering::Acquire);
@@ -201,7 +201,7 @@ impl Registrar {
 pub async fn announce_shutdown(
     client: &Client,
     broker_id: BrokerId,
-    broker_epoch: i64,
+    broker_epoch: BrokerEpoch,
 ) -> Result<(), CoordinationClientError> {
     let path = BrokerRegistration::path(broker_id);
     loop {
@@ -210,11 +210,11 @@ pub async fn announce_shutdown(
         };
         let registration = BrokerRegistration::decode(&data);
         let mut registration = registration.map_err(|_| CoordinationClientError::WrongAnswer)?;
-        if registration.shutting_down && stat.czxid.0 == broker_epoch {
+        if registration.shutting_down && stat.czxid.0 == broker_epoch.0 {
             return Ok(());
         }
         registration.shutting_down = true;
-        let epoch = Some(Zxid(broker_epoch));
+        let epoch = Some(Zxid(broker_epoch.0));
         let guard = Op::Check { path: path.clone(), version: None, czxid: epoch };
         let data = registration.encode();
         let set = Op::SetData { path: path.clone(), data, version: Some(stat.version) };

@@ -8,13 +8,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use ottla_common::coordination::client::Client;
+use ottla_common::types::BrokerEpoch;
 use tokio::sync::watch;
 
 /// This broker's epoch and whether its session is certainly alive.
 #[derive(Clone, Debug)]
 pub struct RegistrationLease {
     client: Client,
-    broker_epoch: watch::Receiver<Option<i64>>,
+    broker_epoch: watch::Receiver<Option<BrokerEpoch>>,
     /// The client's count of expired sessions when the current registration was created.
     expired_before: Arc<AtomicU64>,
 }
@@ -22,7 +23,7 @@ pub struct RegistrationLease {
 /// The sending side, for the task that registers this broker.
 #[derive(Debug)]
 pub struct RegistrationSender {
-    pub(super) broker_epoch: watch::Sender<Option<i64>>,
+    pub(super) broker_epoch: watch::Sender<Option<BrokerEpoch>>,
     pub(super) expired_before: Arc<AtomicU64>,
 }
 
@@ -38,14 +39,14 @@ impl RegistrationLease {
     }
 
     /// The current broker epoch, or `None` while this broker is not registered.
-    pub fn broker_epoch(&self) -> watch::Receiver<Option<i64>> {
+    pub fn broker_epoch(&self) -> watch::Receiver<Option<BrokerEpoch>> {
         self.broker_epoch.clone()
     }
 
     /// Whether this broker epoch is certainly still valid. A valid lease of a later session proves
     /// nothing about it: that session can begin before the expiry of the earlier one is noticed
     /// here.
-    pub fn is_valid(&self, broker_epoch: i64) -> bool {
+    pub fn is_valid(&self, broker_epoch: BrokerEpoch) -> bool {
         // Check the lease first: by the time a later session has one, the expiry of the earlier
         // session has been counted.
         self.client.lease().is_valid()

@@ -11,7 +11,7 @@ use ottla_common::cluster_tree::{BrokerRegistration, Endpoint, RegisteredLogDirs
 use ottla_common::coordination::client::Client;
 use ottla_common::protected_mode::ProtectedMode;
 use ottla_common::shutdown::Shutdown;
-use ottla_common::types::BrokerId;
+use ottla_common::types::{BrokerEpoch, BrokerId};
 use ottla_metadata::config::broker::BrokerConfig;
 use ottla_metadata::config::topic::AcksAllDurability;
 use ottla_metadata::features;
@@ -44,7 +44,7 @@ pub(crate) async fn give_up_lost(
     parts: &Parts,
     kept: &KeptLogs,
     endpoints: Vec<Endpoint>,
-    broker_epoch: &watch::Receiver<Option<i64>>,
+    broker_epoch: &watch::Receiver<Option<BrokerEpoch>>,
     coordinator: &CoordinatorWait<'_>,
     background: &Shutdown,
 ) -> Result<DirectoryRecord, Error> {
@@ -139,7 +139,7 @@ pub(crate) fn take_up_duties(
     parts: &Arc<Parts>,
     client: &Client,
     seen: &ImageHandle,
-    broker_epoch: &watch::Receiver<Option<i64>>,
+    broker_epoch: &watch::Receiver<Option<BrokerEpoch>>,
     background: &Shutdown,
 ) {
     let isr_keeper = IsrKeeper {
@@ -181,7 +181,7 @@ pub(crate) async fn until_ready(
     config: &BrokerConfig,
     coordinator: &CoordinatorWait<'_>,
     image: &ImageHandle,
-    broker_epoch: &watch::Receiver<Option<i64>>,
+    broker_epoch: &watch::Receiver<Option<BrokerEpoch>>,
 ) -> Result<(), Error> {
     let timeout = Duration::from_millis(u64::from(config.coordinator.session_timeout_ms) * 3);
     let ready = async || {
@@ -232,5 +232,5 @@ fn is_being_elected(image: &MetadataImage, broker_id: BrokerId) -> bool {
 fn leads_from_before_restart(image: &MetadataImage, broker_id: BrokerId) -> bool {
     let Some(own) = image.brokers.get(&broker_id) else { return false };
     let mut partitions = image.topics.values().flat_map(|topic| &topic.partitions);
-    partitions.any(|p| p.leader == Some(broker_id) && p.state_mzxid.0 < own.broker_epoch)
+    partitions.any(|p| p.leader == Some(broker_id) && !own.broker_epoch.began_by(p.state_mzxid))
 }

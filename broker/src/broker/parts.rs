@@ -8,6 +8,7 @@ use ottla_common::cluster_tree::Endpoint;
 use ottla_common::coordination::client::Client;
 use ottla_common::problems::Problems;
 use ottla_common::shutdown::Shutdown;
+use ottla_common::types::BrokerEpoch;
 use ottla_metadata::config::broker::{BrokerConfig, ThrottleRates};
 use ottla_metadata::dynamic_config::DynamicConfig;
 use ottla_metadata::image::MetadataImage;
@@ -210,7 +211,7 @@ fn marker_sender(parts: &Parts) -> MarkerSender {
 fn fetching(
     config: &BrokerConfig,
     peers: &Peers,
-    broker_epoch: watch::Receiver<Option<i64>>,
+    broker_epoch: watch::Receiver<Option<BrokerEpoch>>,
     throttles: Arc<Throttles>,
 ) -> Fetching {
     let (peers, rules) = (peers.for_purpose(Purpose::Fetcher), fetch_rules(config));

@@ -81,7 +81,7 @@ fn takes_from(image: &MetadataImage, election: &Election, broker: BrokerId) -> b
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ottla_common::types::{Uuid, Zxid};
+    use ottla_common::types::{BrokerEpoch, Uuid, Zxid};
     use ottla_metadata::image::{BrokerImage, PartitionImage, TopicImage};
 
     fn needs_it(live: &[i32], replicas: &[i32], isr: &[i32]) -> bool {
@@ -90,7 +90,7 @@ mod tests {
         for id in ids(live) {
             let broker = BrokerImage {
                 id,
-                broker_epoch: 1,
+                broker_epoch: BrokerEpoch(1),
                 listeners: Vec::new(),
                 rack: None,
                 shutting_down: false,

@@ -30,7 +30,7 @@
 //! logs before it writes the decision (`recoveries`).
 
 use ottla_common::cluster_tree::{DiskCondition, PartitionState};
-use ottla_common::types::{BrokerId, TopicId};
+use ottla_common::types::{BrokerEpoch, BrokerId, TopicId};
 use ottla_metadata::eligible::{InSyncAndEligible, eligible_after};
 use ottla_metadata::image::{MetadataImage, PartitionImage};
 
@@ -55,7 +55,7 @@ impl ElectionRules {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Presence {
     /// The zxid that created the registration, so it can be compared with the zxids of writes.
-    pub broker_epoch: i64,
+    pub broker_epoch: BrokerEpoch,
     /// Whether it is in controlled shutdown.
     pub is_leaving: bool,
     pub awaits_keys: bool,
@@ -300,8 +300,8 @@ impl<'a, P: Fn(BrokerId) -> Option<Presence>> PartitionElection<'a, P> {
 
     /// Whether the broker is live and has not restarted since the state was written.
     fn is_same_run(&self, broker: BrokerId) -> bool {
-        let written_at = self.partition.state_mzxid.0;
-        (self.presence)(broker).is_some_and(|presence| presence.broker_epoch <= written_at)
+        let written_at = self.partition.state_mzxid;
+        (self.presence)(broker).is_some_and(|presence| presence.broker_epoch.began_by(written_at))
     }
 
     /// Whether the leader has not restarted and is in the ISR. It may be shutting down.

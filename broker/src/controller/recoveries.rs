@@ -103,7 +103,8 @@ fn names_only_strangers(partition: &PartitionImage) -> bool {
 /// Whether the election gives the partition to a replica that was not in sync until just now.
 fn is_in_doubt(image: &MetadataImage, partition: &PartitionImage, election: &Election) -> bool {
     let elected = election.state.leader.and_then(|leader| image.brokers.get(&leader));
-    let has_restarted = elected.is_some_and(|broker| broker.broker_epoch > partition.state_mzxid.0);
+    let has_restarted =
+        elected.is_some_and(|broker| !broker.broker_epoch.began_by(partition.state_mzxid));
     match election.kind {
         ElectionKind::Clean => partition.leader.is_none() || has_restarted,
         ElectionKind::Eligible => true,

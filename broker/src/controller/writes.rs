@@ -36,7 +36,7 @@ pub(crate) fn broker_epoch_check(image: &MetadataImage, broker: Option<BrokerId>
     let check = found.map(|broker| Op::Check {
         path: BrokerRegistration::path(broker.id),
         version: None,
-        czxid: Some(Zxid(broker.broker_epoch)),
+        czxid: Some(Zxid(broker.broker_epoch.0)),
     });
     check.into_iter().collect()
 }

@@ -30,6 +30,7 @@ use tokio::time::Instant;
 
 use super::shared::authorization::{Operation, Resource};
 use super::shared::context::Context;
+use crate::replication::divergence::LogEnd;
 use crate::replication::partition::Partition;
 
 /// The offset that stands for the high watermark.
@@ -89,7 +90,7 @@ struct Deletion {
     offset: i64,
     /// The log end offset and leader epoch, if records acknowledged with `acks=1` may still wait
     /// for a flush. `Partition::uncommitted_end` has requested that flush.
-    uncommitted_end: Option<(i64, i32)>,
+    uncommitted_end: Option<LogEnd>,
 }
 
 impl Deletion {
@@ -122,11 +123,11 @@ impl Deletion {
         deadline: Instant,
     ) -> Result<(Arc<Partition>, i64), ErrorCode> {
         let Self { partition, offset, uncommitted_end } = self;
-        if let Some((end, leader_epoch)) = uncommitted_end.filter(|(end, _)| offset <= *end) {
-            let awaited = if offset == ALL_COMMITTED { end } else { offset };
+        if let Some(end) = uncommitted_end.filter(|end| offset <= end.offset) {
+            let awaited = if offset == ALL_COMMITTED { end.offset } else { offset };
             // If it fails or times out, the records that are committed by then can still be
             // deleted.
-            let _ = partition.committed(awaited, leader_epoch, deadline).await;
+            let _ = partition.committed(awaited, end.epoch, deadline).await;
         }
         let offset = if offset == ALL_COMMITTED { partition.high_watermark() } else { offset };
         context.parts.tiering.move_start(&partition, offset).await?;

@@ -37,6 +37,7 @@ use tokio::time::Instant;
 use super::shared::authorization::{Operation, Resource};
 use super::shared::context::Context;
 use crate::network::{Close, Reply};
+use crate::replication::divergence::LogEnd;
 use crate::replication::outcome::{EARLIEST, EARLIEST_LOCAL, MAX_TIMESTAMP};
 use crate::replication::partition::{Isolation, Partition, TimestampedOffset};
 
@@ -56,9 +57,9 @@ pub(crate) fn handle(context: Context, request: ListOffsetsRequest) -> Result<Re
         let uncommitted = uncommitted(&context, &request);
         let remote = remote_lookups(&context, &request);
         let deadline = Instant::now() + TAIL_COMMIT_TIMEOUT;
-        for (partition, (end_offset, leader_epoch)) in uncommitted {
+        for (partition, end) in uncommitted {
             // If it fails or times out, the response still contains what is committed by then.
-            let _ = partition.committed(end_offset, leader_epoch, deadline).await;
+            let _ = partition.committed(end.offset, end.epoch, deadline).await;
         }
         let failures = ottla_bucket::bucket::each(remote).await.into_iter().flatten().collect();
         context.answer().encode(list(&context, &request, &failures))
@@ -103,10 +104,7 @@ fn remote_lookups(
 /// The partitions whose high watermark may be behind records acknowledged with `acks=1` only
 /// because these are not flushed yet, each with its log end offset and leader epoch. Requests a
 /// flush of each.
-fn uncommitted(
-    context: &Context,
-    request: &ListOffsetsRequest,
-) -> Vec<(Arc<Partition>, (i64, i32))> {
+fn uncommitted(context: &Context, request: &ListOffsetsRequest) -> Vec<(Arc<Partition>, LogEnd)> {
     let asks_for_start =
         |asked: &&ListOffsetsPartition| matches!(asked.timestamp, EARLIEST | EARLIEST_LOCAL);
     let mut uncommitted = Vec::new();

@@ -21,6 +21,7 @@ use ottla_protocol::messages::offset_for_leader_epoch::response::{
 use ottla_protocol::messages::offset_for_leader_epoch::{
     OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
 };
+use ottla_storage::formats::leader_epochs::EpochEnd;
 
 use super::shared::authorization::{Operation, Resource};
 use super::shared::context::Context;
@@ -45,15 +46,15 @@ fn respond(
     topic: &OffsetForLeaderTopic,
     asked: &OffsetForLeaderPartition,
 ) -> EpochEndOffset {
-    let (code, (leader_epoch, end_offset)) = match find(context, &topic.topic, asked) {
-        Ok(found) => (ErrorCode::None, found),
-        Err(error) => (error, (-1, -1)),
+    let (code, end) = match find(context, &topic.topic, asked) {
+        Ok(end) => (ErrorCode::None, end),
+        Err(error) => (error, None),
     };
     EpochEndOffset {
         error_code: code.code(),
         partition: asked.partition,
-        leader_epoch,
-        end_offset,
+        leader_epoch: end.map_or(-1, |end| end.epoch),
+        end_offset: end.map_or(-1, |end| end.end_offset),
         ..EpochEndOffset::default()
     }
 }
@@ -62,7 +63,7 @@ fn find(
     context: &Context,
     topic: &str,
     asked: &OffsetForLeaderPartition,
-) -> Result<(i32, i64), ErrorCode> {
+) -> Result<Option<EpochEnd>, ErrorCode> {
     // Either right suffices. Only `is_authorized` logs a denial, so a consumer without
     // ClusterAction is not reported.
     if !context.is_authorized_unaudited(Operation::ClusterAction, Resource::Cluster)

@@ -7,8 +7,9 @@
 
 use ottla_common::cluster_tree::PartitionState;
 use ottla_metadata::image::PartitionImage;
+use ottla_storage::formats::leader_epochs::EpochEnd;
 
-use crate::replication::divergence::{DivergingEpoch, LogEnd, cut_offset, divergence};
+use crate::replication::divergence::{LogEnd, cut_offset, divergence};
 
 /// A copy's leader epoch is raised when the source's comes this close, and then this far above it,
 /// so that most elections at the source need no write here (as in KIP-1279).
@@ -45,10 +46,10 @@ pub fn own_epoch(leader_epoch: i32) -> i32 {
 /// copy's own. If records are cut there, the source has to be asked again.
 pub fn diverges_at(
     end: LogEnd,
-    answer: DivergingEpoch,
-    end_of: impl FnOnce(i32) -> (i32, i64),
+    answer: EpochEnd,
+    end_of: impl FnOnce(i32) -> Option<EpochEnd>,
 ) -> Option<i64> {
-    let diverging = divergence(end, |_| (answer.epoch, answer.end_offset))?;
+    let diverging = divergence(end, |_| (answer.epoch >= 0).then_some(answer))?;
     cut_offset(diverging, end_of).filter(|offset| *offset < end.offset)
 }
 
@@ -88,9 +89,12 @@ mod tests {
     #[test]
     fn a_copy_diverges_where_the_source_has_less_of_its_epochs() {
         // The copy has epoch 2 up to offset 10, and epoch 5 up to 20.
-        let end_of = |epoch| if epoch < 5 { (2, 10) } else { (5, 20) };
+        let end_of = |epoch| {
+            let (epoch, end_offset) = if epoch < 5 { (2, 10) } else { (5, 20) };
+            Some(EpochEnd { epoch, end_offset })
+        };
         let end = LogEnd { offset: 20, epoch: 5 };
-        let at = |epoch, end_offset| diverges_at(end, DivergingEpoch { epoch, end_offset }, end_of);
+        let at = |epoch, end_offset| diverges_at(end, EpochEnd { epoch, end_offset }, end_of);
         assert_eq!((at(5, 20), at(5, 90)), (None, None));
         assert_eq!(at(5, 14), Some(14));
         assert_eq!(at(4, 30), Some(10));

@@ -43,7 +43,7 @@ impl TopicEdit<'_> {
         let Some(partition) = self.topic.partition(number) else { return };
         let leader = partition.leader.and_then(|id| self.image.brokers.get(&id));
         let is_settled =
-            leader.is_some_and(|broker| broker.broker_epoch <= partition.state_mzxid.0);
+            leader.is_some_and(|broker| broker.broker_epoch.began_by(partition.state_mzxid));
         let state = rules::raised_state(partition, leader_epoch, is_settled, cuts);
         self.ops.extend(broker_epoch_check(self.image, state.leader));
         self.ops.push(state_op(self.topic, number, &state));

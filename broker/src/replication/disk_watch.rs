@@ -13,7 +13,7 @@ use ottla_common::coordination::client::{Client, CoordinationClientError};
 use ottla_common::coordination::protocol::{CoordinationError, CreateMode};
 use ottla_common::shutdown::Shutdown;
 use ottla_common::tasks;
-use ottla_common::types::{BrokerId, TopicId};
+use ottla_common::types::{BrokerEpoch, BrokerId, TopicId};
 use ottla_metadata::image::MetadataImage;
 use ottla_metadata::watcher::ImageHandle;
 use ottla_storage::dir::log_dirs::LogDir;
@@ -35,7 +35,7 @@ const IMAGE_TIMEOUT: Duration = Duration::from_millis(500);
 pub(crate) struct DiskWatch {
     pub client: Client,
     pub broker_id: BrokerId,
-    pub broker_epoch: watch::Receiver<Option<i64>>,
+    pub broker_epoch: watch::Receiver<Option<BrokerEpoch>>,
     /// The newest image, which does not wait for this broker's disks.
     pub seen: ImageHandle,
     pub replicas: Arc<ReplicaManager>,

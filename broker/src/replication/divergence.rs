@@ -6,6 +6,8 @@
 //! epoch of its last record. From its own epochs, the leader determines whether the follower's log
 //! is a prefix of its own and, if not, the end of the largest epoch that both may share.
 
+use ottla_storage::formats::leader_epochs::EpochEnd;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogEnd {
     pub offset: i64,
@@ -14,18 +16,14 @@ pub struct LogEnd {
     pub epoch: i32,
 }
 
-/// The end of a leader epoch in the leader's log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct DivergingEpoch {
-    pub epoch: i32,
-    /// The offset after its last record.
-    pub end_offset: i64,
-}
-
 /// Whether a log with this end is a prefix of one that ends at `log_end_offset`. For the latter
 /// log, `end_of` returns the largest epoch that is not above the given one, and its end offset;
-/// (-1, -1) for an epoch after its latest one.
-pub fn is_prefix(end: LogEnd, log_end_offset: i64, end_of: impl FnOnce(i32) -> (i32, i64)) -> bool {
+/// `None` for an epoch after its latest one.
+pub fn is_prefix(
+    end: LogEnd,
+    log_end_offset: i64,
+    end_of: impl FnOnce(i32) -> Option<EpochEnd>,
+) -> bool {
     if end.offset > log_end_offset {
         return false;
     }
@@ -33,18 +31,15 @@ pub fn is_prefix(end: LogEnd, log_end_offset: i64, end_of: impl FnOnce(i32) -> (
     if end.epoch < 0 {
         return true;
     }
-    let (epoch, end_offset) = end_of(end.epoch);
-    epoch == end.epoch && end_offset >= end.offset
+    end_of(end.epoch).is_some_and(|own| own.epoch == end.epoch && own.end_offset >= end.offset)
 }
 
 /// What the leader returns to a follower whose log diverges; `None` if it does not diverge.
-pub fn divergence(end: LogEnd, end_of: impl FnOnce(i32) -> (i32, i64)) -> Option<DivergingEpoch> {
+pub fn divergence(end: LogEnd, end_of: impl FnOnce(i32) -> Option<EpochEnd>) -> Option<EpochEnd> {
     if end.epoch < 0 {
         return None;
     }
-    let (epoch, end_offset) = end_of(end.epoch);
-    let diverges = epoch < end.epoch || end_offset < end.offset;
-    (epoch >= 0 && diverges).then_some(DivergingEpoch { epoch, end_offset })
+    end_of(end.epoch).filter(|own| own.epoch < end.epoch || own.end_offset < end.offset)
 }
 
 /// The offset to which a follower truncates its log after the leader's answer. If the follower has
@@ -52,16 +47,11 @@ pub fn divergence(end: LogEnd, end_of: impl FnOnce(i32) -> (i32, i64)) -> Option
 /// follower's largest earlier epoch, and the next fetch asks the leader again from there. `None` if
 /// the follower has only earlier epochs: the answer was to a log that was truncated since.
 pub fn cut_offset(
-    diverging: DivergingEpoch,
-    end_of: impl FnOnce(i32) -> (i32, i64),
+    diverging: EpochEnd,
+    end_of: impl FnOnce(i32) -> Option<EpochEnd>,
 ) -> Option<i64> {
-    match end_of(diverging.epoch) {
-        (..0, _) => None,
-        (epoch, end_offset) if epoch == diverging.epoch => {
-            Some(end_offset.min(diverging.end_offset))
-        }
-        (_, end_offset) => Some(end_offset),
-    }
+    let EpochEnd { epoch, end_offset } = end_of(diverging.epoch)?;
+    Some(if epoch == diverging.epoch { end_offset.min(diverging.end_offset) } else { end_offset })
 }
 
 /// `end_of` for the leader of a mirror, from its log's latest epoch and end offset.
@@ -73,11 +63,11 @@ pub fn mirrored_end_of(
     epoch: i32,
     latest: Option<i32>,
     log_end_offset: i64,
-    end_of: impl FnOnce(i32) -> (i32, i64),
-) -> (i32, i64) {
+    end_of: impl FnOnce(i32) -> Option<EpochEnd>,
+) -> Option<EpochEnd> {
     match latest {
         Some(latest) if epoch <= latest => end_of(epoch),
-        _ => (latest.unwrap_or(epoch), log_end_offset),
+        _ => Some(EpochEnd { epoch: latest.unwrap_or(epoch), end_offset: log_end_offset }),
     }
 }
 
@@ -86,12 +76,12 @@ mod tests {
     use super::*;
 
     /// A log with epoch 2 at offsets 0 to 9 and epoch 5 at offsets 10 to 19.
-    fn end_of(epoch: i32) -> (i32, i64) {
+    fn end_of(epoch: i32) -> Option<EpochEnd> {
         match epoch {
-            ..0 | 6.. => (-1, -1),
-            0 | 1 => (epoch, 0),
-            2..5 => (2, 10),
-            5 => (5, 20),
+            ..0 | 6.. => None,
+            0 | 1 => Some(EpochEnd { epoch, end_offset: 0 }),
+            2..5 => Some(EpochEnd { epoch: 2, end_offset: 10 }),
+            5 => Some(EpochEnd { epoch: 5, end_offset: 20 }),
         }
     }
 
@@ -121,14 +111,14 @@ mod tests {
     fn a_mirror_cuts_back_a_follower_that_has_a_later_epoch() {
         let end = LogEnd { offset: 23, epoch: 8 };
         let diverging = divergence(end, |epoch| mirrored_end_of(epoch, Some(5), 20, end_of));
-        assert_eq!(diverging, Some(DivergingEpoch { epoch: 5, end_offset: 20 }));
+        assert_eq!(diverging, Some(EpochEnd { epoch: 5, end_offset: 20 }));
         let of_empty = divergence(end, |epoch| mirrored_end_of(epoch, None, 0, end_of));
-        assert_eq!(of_empty, Some(DivergingEpoch { epoch: 8, end_offset: 0 }));
+        assert_eq!(of_empty, Some(EpochEnd { epoch: 8, end_offset: 0 }));
     }
 
     #[test]
     fn a_follower_keeps_what_both_have() {
-        let cut = |epoch, end_offset| cut_offset(DivergingEpoch { epoch, end_offset }, end_of);
+        let cut = |epoch, end_offset| cut_offset(EpochEnd { epoch, end_offset }, end_of);
         assert_eq!(cut(5, 14), Some(14), "the leader's epoch 5 ended sooner");
         assert_eq!(cut(2, 30), Some(10), "ours ended sooner");
         assert_eq!(cut(4, 30), Some(10), "epoch 4 is unknown here: back to the end of 2");

@@ -17,20 +17,20 @@ use ottla_common::kafka_client::{ClientError, Connection, Pending};
 use ottla_common::log_throttle::LogThrottle;
 use ottla_common::shutdown::Shutdown;
 use ottla_common::tasks;
-use ottla_common::types::BrokerId;
+use ottla_common::types::{BrokerEpoch, BrokerId};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::fetch::request::ReplicaState;
 use ottla_protocol::messages::fetch::response::PartitionData;
 use ottla_protocol::messages::fetch::{FetchRequest, FetchResponse};
 use ottla_protocol::wire::Records;
 use ottla_storage::error::AppendError;
+use ottla_storage::formats::leader_epochs::EpochEnd;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tracing::{debug, error, info, warn};
 
 use super::assignments::Assignments;
-use super::divergence::DivergingEpoch;
 use super::fetch_fields::{LocalStart, answered_at, cleaned_offset, set_last_answer};
 use super::fetch_sessions::{INITIAL_EPOCH, NO_SESSION};
 use super::follower_session::Key;
@@ -67,7 +67,7 @@ pub struct Fetching {
     /// The bandwidth limits of reassignments.
     pub throttles: Arc<Throttles>,
     /// This broker's current broker epoch; `None` while it is not registered.
-    pub broker_epoch: watch::Receiver<Option<i64>>,
+    pub broker_epoch: watch::Receiver<Option<BrokerEpoch>>,
 }
 
 pub(crate) struct Fetcher {
@@ -103,7 +103,7 @@ enum FetchError {
 /// A fetch session on one connection.
 struct Session {
     connection: Connection,
-    broker_epoch: i64,
+    broker_epoch: BrokerEpoch,
     /// The fetch session's ID, `NO_SESSION` until the leader assigns one, and its next epoch.
     id: i32,
     epoch: i32,
@@ -279,7 +279,7 @@ impl Fetcher {
         let mut request = FetchRequest {
             replica_state: ReplicaState {
                 replica_id: self.fetching.peers.own_id().0,
-                replica_epoch: session.broker_epoch,
+                replica_epoch: session.broker_epoch.0,
                 ..ReplicaState::default()
             },
             max_wait_ms: if asks_for_something { rules.wait_max_ms } else { 0 },
@@ -465,7 +465,7 @@ fn take_data(partition: &Partition, leader_epoch: i32, data: PartitionData) -> R
     }
     if data.diverging_epoch.epoch >= 0 {
         let at = &data.diverging_epoch;
-        let diverging = DivergingEpoch { epoch: at.epoch, end_offset: at.end_offset };
+        let diverging = EpochEnd { epoch: at.epoch, end_offset: at.end_offset };
         tasks::block_in_place(|| partition.truncate_diverging(leader_epoch, diverging))?;
         return Ok(());
     }

@@ -19,7 +19,7 @@ use ottla_common::cluster_tree::{BrokerRegistration, PartitionState, TopicAssign
 use ottla_common::coordination::client::{Client, CoordinationClientError};
 use ottla_common::coordination::protocol::Op;
 use ottla_common::shutdown::Shutdown;
-use ottla_common::types::{BrokerId, Zxid};
+use ottla_common::types::{BrokerEpoch, BrokerId, Zxid};
 use ottla_metadata::limits::ISR_CHANGES_PER_MULTI_MAX;
 use ottla_metadata::watcher::ImageHandle;
 use tokio::sync::watch;
@@ -45,7 +45,7 @@ const READ_BACK_PAUSE: Duration = Duration::from_millis(100);
 pub(crate) struct IsrKeeper {
     pub client: Client,
     pub broker_id: BrokerId,
-    pub broker_epoch: watch::Receiver<Option<i64>>,
+    pub broker_epoch: watch::Receiver<Option<BrokerEpoch>>,
     pub image: ImageHandle,
     pub replicas: Arc<ReplicaManager>,
     /// `replica.lag.time.max.ms`.
@@ -124,7 +124,7 @@ impl IsrKeeper {
             let number = partition.topic_partition().partition;
             let disk = |id| image.disk_of(id, partition.topic_id(), number);
             let is_needed = partition.isr()?.len() < partition.settings().min_insync;
-            let is_welcome = |id: BrokerId, broker_epoch: i64| {
+            let is_welcome = |id: BrokerId, broker_epoch: BrokerEpoch| {
                 let broker = image.brokers.get(&id).filter(|broker| !broker.shutting_down);
                 broker.is_some_and(|broker| broker.broker_epoch == broker_epoch)
                     && disk(id).may_join(disk(self.broker_id), is_needed)
@@ -166,13 +166,13 @@ impl IsrKeeper {
             return Err(CoordinationClientError::Closed);
         };
         let joining = changes.iter().flat_map(|change| change.proposal.joining.iter().copied());
-        let mut registrations: BTreeSet<(BrokerId, i64)> = joining.collect();
+        let mut registrations: BTreeSet<(BrokerId, BrokerEpoch)> = joining.collect();
         registrations.insert((self.broker_id, own_epoch));
         // A broker epoch is the zxid that created the broker's registration (its czxid).
         let checks = registrations.into_iter().map(|(id, broker_epoch)| Op::Check {
             path: BrokerRegistration::path(id),
             version: None,
-            czxid: Some(Zxid(broker_epoch)),
+            czxid: Some(Zxid(broker_epoch.0)),
         });
         // A topic that is created again under the same name starts with the same versions.
         let topics: BTreeMap<&str, Zxid> = changes

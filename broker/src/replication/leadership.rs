@@ -34,7 +34,7 @@ pub mod succession;
 use std::collections::BTreeMap;
 
 use ottla_common::cluster_tree::PartitionState;
-use ottla_common::types::BrokerId;
+use ottla_common::types::{BrokerEpoch, BrokerId};
 use ottla_metadata::eligible::{InSyncAndEligible, eligible_after};
 use ottla_metadata::image::PartitionImage;
 
@@ -67,11 +67,17 @@ impl Ends {
 #[derive(Clone, Copy, Debug)]
 pub struct FollowerFetch {
     pub broker_id: BrokerId,
-    pub broker_epoch: i64,
+    pub broker_epoch: BrokerEpoch,
     pub log_start_offset: i64,
     pub ends: Ends,
     /// By the monotonic clock.
     pub now_ms: u64,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct InSyncFollower {
+    pub id: BrokerId,
+    pub end_offset: i64,
 }
 
 /// Why a fetch position does not count.
@@ -84,7 +90,7 @@ pub enum FetchRefused {
 
 #[derive(Clone, Copy, Debug)]
 struct Follower {
-    broker_epoch: i64,
+    broker_epoch: BrokerEpoch,
     log_start_offset: i64,
     ends: Ends,
     /// Since when the follower has been behind the leader's end; `None` if it has caught up.
@@ -101,7 +107,7 @@ struct Follower {
 
 impl Follower {
     const UNHEARD: Self = Self {
-        broker_epoch: -1,
+        broker_epoch: BrokerEpoch::NONE,
         log_start_offset: -1,
         ends: Ends::UNKNOWN,
         behind_since_ms: None,
@@ -142,7 +148,7 @@ pub struct IsrRound<'a> {
     /// `replica.lag.time.max.ms`.
     pub lag_time_max_ms: u64,
     /// Whether a broker is registered with this broker epoch, stays, and has a disk that works.
-    pub is_welcome: &'a dyn Fn(BrokerId, i64) -> bool,
+    pub is_welcome: &'a dyn Fn(BrokerId, BrokerEpoch) -> bool,
     /// Whether the cluster keeps eligible leader replicas.
     pub keeps_eligible: bool,
 }
@@ -155,7 +161,7 @@ pub struct Proposal {
     /// The version that the record must still have.
     pub version: i32,
     /// The joining brokers and their broker epochs.
-    pub joining: Vec<(BrokerId, i64)>,
+    pub joining: Vec<(BrokerId, BrokerEpoch)>,
     pub leaving: Vec<BrokerId>,
 }
 
@@ -240,10 +246,11 @@ impl Leadership {
         &self.record.isr
     }
 
-    /// The in-sync followers, each with its log end offset.
-    pub(crate) fn in_sync_followers(&self) -> Vec<(BrokerId, i64)> {
+    pub(crate) fn in_sync_followers(&self) -> Vec<InSyncFollower> {
         let known = self.record.isr.iter().filter_map(|id| Some((*id, self.followers.get(id)?)));
-        known.map(|(id, follower)| (id, follower.ends.log_end_offset)).collect()
+        known
+            .map(|(id, follower)| InSyncFollower { id, end_offset: follower.ends.log_end_offset })
+            .collect()
     }
 
     /// The in-sync followers that have not stored everything before this offset.
@@ -420,7 +427,7 @@ impl Leadership {
         let known = self.replicas.iter().copied().filter(caught_up);
         let registrations =
             known.filter_map(|id| Some((id, self.followers.get(&id)?.broker_epoch)));
-        let is_welcome = |(id, epoch): &(BrokerId, i64)| (round.is_welcome)(*id, *epoch);
+        let is_welcome = |(id, epoch): &(BrokerId, BrokerEpoch)| (round.is_welcome)(*id, *epoch);
         let joining: Vec<_> = registrations.filter(is_welcome).collect();
         let stays = self.record.isr.iter().copied().filter(|id| !leaving.contains(id));
         let isr: Vec<BrokerId> = stays.chain(joining.iter().map(|(id, _)| *id)).collect();

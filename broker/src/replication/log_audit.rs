@@ -20,7 +20,7 @@ use ottla_common::cluster_tree::{LogHistory, LogReport, ReportedLog};
 use ottla_common::coordination::client::{Client, CoordinationClientError};
 use ottla_common::problems::Problems;
 use ottla_common::shutdown::Shutdown;
-use ottla_common::types::{BrokerId, TopicPartition, Zxid};
+use ottla_common::types::{BrokerEpoch, BrokerId, TopicPartition, Zxid};
 use ottla_metadata::image::{MetadataImage, PartitionImage, TopicChange, TopicImage};
 use ottla_metadata::watcher::ImageHandle;
 use tokio::sync::watch;
@@ -42,7 +42,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 pub(crate) struct AuditInputs {
     pub client: Client,
     pub broker_id: BrokerId,
-    pub broker_epoch: watch::Receiver<Option<i64>>,
+    pub broker_epoch: watch::Receiver<Option<BrokerEpoch>>,
     pub image: ImageHandle,
     pub replicas: Arc<ReplicaManager>,
     pub problems: Problems,
@@ -157,7 +157,8 @@ impl LogAudit {
         }
         let registered_at = *self.inputs.broker_epoch.borrow();
         if state.leader.is_some() {
-            let is_written_since = registered_at.is_some_and(|zxid| zxid <= state.state_mzxid.0);
+            let is_written_since =
+                registered_at.is_some_and(|epoch| epoch.began_by(state.state_mzxid));
             if is_written_since && state.isr.contains(&broker_id) {
                 self.unconfirmed.remove(&name);
             }
@@ -193,8 +194,10 @@ impl LogAudit {
 
     fn pages(&self, image: &MetadataImage) -> Vec<LogReport> {
         let registered_at = *self.inputs.broker_epoch.borrow();
-        let empty =
-            || LogReport { broker_epoch: registered_at.unwrap_or(-1), ..Default::default() };
+        let empty = || LogReport {
+            broker_epoch: registered_at.unwrap_or(BrokerEpoch::NONE),
+            ..Default::default()
+        };
         let missing = self.inputs.replicas.unserved_topics().unknown;
         let missing: Vec<String> = missing.iter().map(ToString::to_string).collect();
         let page = |names: &[String]| LogReport {
@@ -231,7 +234,9 @@ impl LogAudit {
         Some(ReportedLog {
             leader_epoch: state.leader_epoch,
             end,
-            epoch_start: log.end_offset_for_leader_epoch(end.epoch - 1).1.max(0),
+            epoch_start: log
+                .end_offset_for_leader_epoch(end.epoch - 1)
+                .map_or(0, |before| before.end_offset),
             history: at_start.map_or(LogHistory::Running, |found| found.history),
             lost_from: log.missing_offsets().first().map(|range| range.first),
         })

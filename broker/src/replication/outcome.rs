@@ -5,10 +5,10 @@ use ottla_common::verification::Verification;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::wire::Records;
 use ottla_storage::error::{AppendError, RecordError};
+use ottla_storage::formats::leader_epochs::EpochEnd;
 pub use ottla_storage::segment::timestamps::TimestampedOffset;
 
 use crate::error::append_error_code;
-use crate::replication::divergence::DivergingEpoch;
 
 /// ListOffsets timestamp for the end offset: the high watermark or last stable offset.
 pub(crate) const LATEST: i64 = -1;
@@ -169,7 +169,7 @@ pub struct PartitionRead {
     /// Producer ID and first offset of each aborted transaction; for `read_committed` only.
     pub aborted: Option<Vec<(i64, i64)>>,
     /// Set if the reader's log diverges from this one.
-    pub diverging_epoch: Option<DivergingEpoch>,
+    pub diverging_epoch: Option<EpochEnd>,
 }
 
 impl PartitionRead {

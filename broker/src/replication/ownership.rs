@@ -63,7 +63,7 @@ pub(super) fn ownership(
 /// Whether the leader is registered, and has been since its election.
 fn has_live_leader(image: &MetadataImage, partition: &PartitionImage) -> bool {
     let leader = partition.leader.and_then(|leader| image.brokers.get(&leader));
-    leader.is_some_and(|leader| leader.broker_epoch <= partition.state_mzxid.0)
+    leader.is_some_and(|leader| leader.broker_epoch.began_by(partition.state_mzxid))
 }
 
 #[cfg(test)]

@@ -31,7 +31,7 @@ use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicUsize, Ordering}
 use std::sync::{Arc, Weak};
 
 use arc_swap::ArcSwap;
-use ottla_common::types::{BrokerId, TopicId, TopicPartition, Zxid};
+use ottla_common::types::{BrokerEpoch, BrokerId, TopicId, TopicPartition, Zxid};
 use ottla_metadata::image::PartitionImage;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_storage::dir::log_dirs::LogDir;
@@ -44,6 +44,7 @@ use parking_lot::{Mutex, RwLock};
 
 use super::follower_session::{FollowerSession, FollowerUpdate, Key};
 use super::leadership::{Beginning, Ends, Leadership};
+use super::role::{CurrentRole, NextRole, next_role};
 use super::settings::{Durability, PartitionSettings};
 use super::waiting::Waiters;
 
@@ -63,7 +64,7 @@ pub(crate) const ACKS_ALL: i16 = -1;
 
 /// Whether the session in which this broker registered with the given broker epoch is certainly
 /// alive. If so, no other leader can have been elected without this broker's knowledge.
-pub type Lease = Arc<dyn Fn(i64) -> bool + Send + Sync>;
+pub type Lease = Arc<dyn Fn(BrokerEpoch) -> bool + Send + Sync>;
 
 /// Called when more of a follower's log is on disk, so that the fetcher reports it to the leader.
 pub(crate) type FlushSignal = Arc<dyn Fn() + Send + Sync>;
@@ -107,7 +108,7 @@ enum Role {
         since_epoch: i32,
         leader_epoch: i32,
         /// The broker epoch in which this broker took the leadership.
-        broker_epoch: i64,
+        broker_epoch: BrokerEpoch,
         leadership: Box<Mutex<Leadership>>,
         intake: Intake,
         /// Whether the leadership began with [`Intake::Copies`]. It then copies until it ends.
@@ -121,6 +122,15 @@ enum Role {
 }
 
 impl Role {
+    fn current(&self) -> CurrentRole {
+        match *self {
+            Self::Leader { leader_epoch, since_epoch, broker_epoch, .. } => {
+                CurrentRole::Leader { leader_epoch, since_epoch, broker_epoch }
+            }
+            Self::Follower { leader_epoch, .. } => CurrentRole::Follower { leader_epoch },
+        }
+    }
+
     fn leader_epoch(&self) -> i32 {
         match self {
             Self::Leader { leader_epoch, .. } | Self::Follower { leader_epoch, .. } => {
@@ -309,16 +319,10 @@ impl Partition {
     /// Takes the role that the image assigns, for this broker's registration `broker_epoch` (`None`
     /// if it is not registered). Ignores images that are older than the partition's state. An ISR
     /// change within the same leader epoch keeps the leadership.
-    ///
-    /// A restarted broker does not resume a leadership of its earlier broker epoch. It may have
-    /// lost the end of its log, which followers have already fetched, and would write different
-    /// records at the same offsets in the same leader epoch. The controller repeats the election if
-    /// the leader has registered again since. Until then, a process that is still running keeps its
-    /// leadership as long as its followers follow it.
     pub(crate) fn take_role(
         &self,
         state: &PartitionImage,
-        broker_epoch: Option<i64>,
+        broker_epoch: Option<BrokerEpoch>,
         intake: Intake,
     ) -> Result<(), StorageError> {
         let mut role = self.lock_role(state)?;
@@ -326,27 +330,16 @@ impl Partition {
         let (Role::Leader { intake: known, .. } | Role::Follower { intake: known, .. }) =
             &mut *role;
         *known = intake;
-        if state.leader_epoch < role.leader_epoch() {
+        let mut next = next_role(role.current(), state, self.shared.broker_id, broker_epoch);
+        if next == NextRole::Unchanged {
             return Ok(());
         }
         self.committed.unclean_epoch.store(state.unclean_epoch.unwrap_or(-1), Ordering::Relaxed);
-        let is_named = state.leader == Some(self.shared.broker_id);
-        let kept_epoch = match &*role {
-            Role::Leader { leader_epoch, broker_epoch, .. }
-                if *leader_epoch == state.leader_epoch =>
-            {
-                Some(*broker_epoch)
-            }
-            _ => None,
-        };
-        // A broker epoch is the zxid of the registration, so this asks whether the state was
-        // written after this broker registered.
-        let broker_epoch =
-            broker_epoch.filter(|epoch| *epoch <= state.state_mzxid.0).or(kept_epoch);
-        let broker_epoch = broker_epoch.filter(|_| is_named);
         let was_leader = matches!(*role, Role::Leader { .. });
-        let waits = self.waits_for_backup(state, broker_epoch.is_some() && !was_leader);
-        let Some(broker_epoch) = broker_epoch.filter(|_| !waits) else {
+        if self.waits_for_backup(state, matches!(next, NextRole::Lead { .. }) && !was_leader) {
+            next = NextRole::Follow { leader: None };
+        }
+        if let NextRole::Follow { leader } = next {
             if role.leader_epoch() < 0 {
                 self.drop_outdated_copy(state)?;
             }
@@ -356,7 +349,6 @@ impl Partition {
             if was_leader {
                 self.note_resignation(role.leader_epoch());
             }
-            let leader = state.leader.filter(|_| !is_named);
             *role = Role::Follower { leader_epoch: state.leader_epoch, leader, intake };
             self.hold_tombstones(&role);
             drop(role);
@@ -368,22 +360,20 @@ impl Partition {
                 self.waiters.look_again();
             }
             return Ok(());
-        };
+        }
         let mut taken_out = Vec::new();
-        match &mut *role {
-            Role::Leader { leader_epoch, leadership, broker_epoch: known, .. }
-                if *leader_epoch == state.leader_epoch =>
-            {
+        match (next, &mut *role) {
+            (
+                NextRole::KeepLeading { broker_epoch },
+                Role::Leader { leadership, broker_epoch: known, .. },
+            ) => {
                 *known = broker_epoch;
                 taken_out = leadership.lock().update(state);
             }
-            Role::Leader { since_epoch, .. } => {
-                let since_epoch = *since_epoch;
+            (NextRole::Lead { since_epoch, broker_epoch }, _) => {
                 *role = self.begin_to_lead(state, broker_epoch, since_epoch, intake)?;
             }
-            Role::Follower { .. } => {
-                *role = self.begin_to_lead(state, broker_epoch, state.leader_epoch, intake)?;
-            }
+            _ => unreachable!("only a leader keeps leading"),
         }
         self.hold_tombstones(&role);
         drop(role);
@@ -403,7 +393,7 @@ impl Partition {
     fn begin_to_lead(
         &self,
         state: &PartitionImage,
-        broker_epoch: i64,
+        broker_epoch: BrokerEpoch,
         since_epoch: i32,
         intake: Intake,
     ) -> Result<Role, StorageError> {

@@ -3,8 +3,7 @@
 use ottla_common::types::BrokerId;
 use ottla_metadata::image::MetadataImage;
 
-/// An in-sync follower and its log end offset.
-pub(crate) type Candidate = (BrokerId, i64);
+use super::leadership::InSyncFollower;
 
 /// The follower that a consumer in `rack` should read from: the one in that rack with the highest
 /// log end offset, if it has `offset`. `None` if the leader is in the same rack, or no follower
@@ -12,7 +11,7 @@ pub(crate) type Candidate = (BrokerId, i64);
 pub(crate) fn preferred(
     image: &MetadataImage,
     leader: BrokerId,
-    in_sync: &[Candidate],
+    in_sync: &[InSyncFollower],
     rack: &str,
     offset: i64,
 ) -> Option<BrokerId> {
@@ -24,9 +23,10 @@ pub(crate) fn preferred(
     if is_in_rack(&leader) {
         return None;
     }
-    let near = in_sync.iter().filter(|(id, end)| *end >= offset && is_in_rack(id));
+    let near =
+        in_sync.iter().filter(|follower| follower.end_offset >= offset && is_in_rack(&follower.id));
     // Ties go to the smallest broker ID, so that all brokers choose the same replica.
-    near.max_by_key(|(id, end)| (*end, std::cmp::Reverse(*id))).map(|(id, _)| *id)
+    Some(near.max_by_key(|follower| (follower.end_offset, std::cmp::Reverse(follower.id)))?.id)
 }
 
 #[cfg(test)]
@@ -34,6 +34,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
+    use ottla_common::types::BrokerEpoch;
     use ottla_metadata::image::BrokerImage;
 
     /// Broker 1 leads and is in rack a; 2 and 3 are in b, 4 in c.
@@ -43,7 +44,7 @@ mod tests {
             let id = BrokerId(id);
             let broker = BrokerImage {
                 id,
-                broker_epoch: 1,
+                broker_epoch: BrokerEpoch(1),
                 listeners: Vec::new(),
                 rack: Some(rack.to_owned()),
                 shutting_down: false,
@@ -57,7 +58,8 @@ mod tests {
     }
 
     fn asked(rack: &str, offset: i64) -> Option<i32> {
-        let in_sync = [(BrokerId(2), 10), (BrokerId(3), 12), (BrokerId(4), 5)];
+        let in_sync = [(BrokerId(2), 10), (BrokerId(3), 12), (BrokerId(4), 5)]
+            .map(|(id, end_offset)| InSyncFollower { id, end_offset });
         preferred(&image(), BrokerId(1), &in_sync, rack, offset).map(|id| id.0)
     }
 

@@ -13,7 +13,7 @@ use std::sync::{Arc, OnceLock};
 
 use dashmap::DashMap;
 use ottla_common::clock::wall_time_ms;
-use ottla_common::types::{BrokerId, TopicId, TopicPartition, Zxid};
+use ottla_common::types::{BrokerEpoch, BrokerId, TopicId, TopicPartition, Zxid};
 use ottla_metadata::config::topic::TopicConfig;
 use ottla_metadata::image::{Delta, MetadataImage, Overrides, PartitionImage, TopicImage};
 use ottla_metadata::watcher::ImageHandle;
@@ -63,7 +63,7 @@ struct HeldTopic {
 struct AppliedState {
     topic: Arc<TopicImage>,
     overrides: Arc<Overrides>,
-    broker_epoch: Option<i64>,
+    broker_epoch: Option<BrokerEpoch>,
     is_flawed: bool,
     intake: Intake,
 }
@@ -481,12 +481,12 @@ impl ReplicaManager {
     }
 
     /// The broker epoch of this process, if it is registered.
-    fn broker_epoch(&self, image: &MetadataImage) -> Option<i64> {
-        let first_image_zxid = self.first_image_zxid.get()?.0;
+    fn broker_epoch(&self, image: &MetadataImage) -> Option<BrokerEpoch> {
+        let first_image_zxid = *self.first_image_zxid.get()?;
         let registered = image.brokers.get(&self.broker_id).map(|own| own.broker_epoch);
         // After a restore of an older tree, zxids continue from lower values. No earlier process is
         // registered then.
-        registered.filter(|broker_epoch| *broker_epoch > first_image_zxid || image.rewinds > 0)
+        registered.filter(|epoch| !epoch.began_by(first_image_zxid) || image.rewinds > 0)
     }
 
     fn apply_topic(&self, image: &MetadataImage, topic: &Arc<TopicImage>) {
@@ -575,7 +575,7 @@ impl ReplicaManager {
         &self,
         partition: &Arc<Partition>,
         placed: &PartitionImage,
-        broker_epoch: Option<i64>,
+        broker_epoch: Option<BrokerEpoch>,
         intake: Intake,
     ) -> bool {
         let log = partition.log();

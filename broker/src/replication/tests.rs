@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use ottla_common::types::{BrokerId, TopicId, TopicPartition, Zxid};
+use ottla_common::types::{BrokerEpoch, BrokerId, TopicId, TopicPartition, Zxid};
 use ottla_common::verification::Verification;
 use ottla_metadata::config::topic::TopicConfig;
 use ottla_metadata::image::{Delta, Guarded, MetadataImage, Overrides, PartitionImage, TopicImage};
@@ -20,6 +20,7 @@ use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::records::{BatchBuilder, BatchOptions};
 use ottla_storage::disk::files::{FaultHook, FileOperation, FileSystem, Verdict};
 use ottla_storage::error::StorageError;
+use ottla_storage::formats::leader_epochs::EpochEnd;
 use ottla_storage::log::{AppendOrigin, LeaderAppend, Log};
 use ottla_storage::log_config::LogConfig;
 use ottla_storage::log_manager::{LogManager, LogManagerConfig};
@@ -27,7 +28,7 @@ use tokio::time::Instant;
 
 use super::assignments::Assignments;
 use super::catch_up::SentRecords;
-use super::divergence::DivergingEpoch;
+use super::divergence::LogEnd;
 use super::fetch_fields::successors;
 use super::follower_session::{FollowerSession, Position};
 use super::leadership::Ends;
@@ -47,7 +48,7 @@ impl Partition {
     pub(super) fn apply(
         &self,
         state: &PartitionImage,
-        broker_epoch: Option<i64>,
+        broker_epoch: Option<BrokerEpoch>,
     ) -> Result<(), StorageError> {
         self.take_role(state, broker_epoch, super::partition::mirroring::Intake::Own)
     }
@@ -112,7 +113,7 @@ fn what_is_on_disk_is_committed_with_page_cache_durability_too() {
         settings,
     };
     let partition = Partition::new(parts);
-    partition.apply(&led_here(), Some(0)).unwrap();
+    partition.apply(&led_here(), Some(BrokerEpoch(0))).unwrap();
     // Simulates an append from before the topic's durability changed, which waits for the flush.
     append_one(&log);
     log.flush().unwrap();
@@ -235,10 +236,10 @@ fn a_follower_is_told_of_a_log_that_it_has_cut_since() {
     let partition = followed(&folder);
     append_one(&partition.log());
     // The log has only records of epoch 0; the answer was to a log with later epochs.
-    let outdated = DivergingEpoch { epoch: 4, end_offset: 10 };
+    let outdated = EpochEnd { epoch: 4, end_offset: 10 };
     partition.truncate_diverging(-1, outdated).unwrap();
     assert_eq!(partition.log_end_offset(), 1);
-    partition.truncate_diverging(-1, DivergingEpoch { epoch: 0, end_offset: 0 }).unwrap();
+    partition.truncate_diverging(-1, EpochEnd { epoch: 0, end_offset: 0 }).unwrap();
     assert_eq!(partition.log_end_offset(), 0);
 }
 
@@ -256,9 +257,8 @@ fn a_follower_keeps_committed_records_that_its_leader_lacks() {
     }
     partition.log().set_high_watermark(2);
     partition.apply(&led_elsewhere(4, None), None).unwrap();
-    let cut = |epoch, end_offset| {
-        partition.truncate_diverging(epoch, DivergingEpoch { epoch: 0, end_offset })
-    };
+    let cut =
+        |epoch, end_offset| partition.truncate_diverging(epoch, EpochEnd { epoch: 0, end_offset });
     cut(4, 2).unwrap();
     assert_eq!(partition.log_end_offset(), 2, "what was not committed may go");
     let refused = cut(4, 1);
@@ -284,7 +284,7 @@ fn a_follower_gives_up_what_an_unclean_election_gave_up() {
     partition.log().set_high_watermark(1);
     // This replica was down during the unclean election, and another leader was elected since.
     partition.apply(&led_elsewhere(4, Some(2)), None).unwrap();
-    partition.truncate_diverging(4, DivergingEpoch { epoch: 0, end_offset: 0 }).unwrap();
+    partition.truncate_diverging(4, EpochEnd { epoch: 0, end_offset: 0 }).unwrap();
     assert_eq!(partition.log_end_offset(), 0);
 }
 
@@ -325,14 +325,14 @@ fn a_leadership_of_an_earlier_life_is_not_taken_up_again() {
         |zxid, leader_epoch| PartitionImage { state_mzxid: Zxid(zxid), leader_epoch, ..led_here() };
     partition.apply(&elected_at(10, 4), None).unwrap();
     assert!(!partition.is_leader(), "it is not registered yet");
-    partition.apply(&elected_at(10, 4), Some(20)).unwrap();
+    partition.apply(&elected_at(10, 4), Some(BrokerEpoch(20))).unwrap();
     assert!(!partition.is_leader(), "it was elected at 10, and has registered at 20");
-    partition.apply(&elected_at(30, 5), Some(20)).unwrap();
+    partition.apply(&elected_at(30, 5), Some(BrokerEpoch(20))).unwrap();
     assert_eq!(partition.leadership(), Some(5));
     partition.apply(&elected_at(31, 5), None).unwrap();
-    partition.apply(&elected_at(31, 5), Some(40)).unwrap();
+    partition.apply(&elected_at(31, 5), Some(BrokerEpoch(40))).unwrap();
     assert!(partition.is_leader(), "this process has lost nothing, and nobody else was elected");
-    partition.apply(&elected_at(35, 6), Some(40)).unwrap();
+    partition.apply(&elected_at(35, 6), Some(BrokerEpoch(40))).unwrap();
     assert!(!partition.is_leader(), "it was elected at 35, and has registered at 40");
 }
 
@@ -346,7 +346,7 @@ fn a_later_session_proves_nothing_of_a_leadership_of_an_earlier_life() {
     let settings = settings(Durability::PageCache);
     let registered = Arc::new(AtomicI64::new(20));
     let now = Arc::clone(&registered);
-    let lease: Lease = Arc::new(move |broker_epoch| broker_epoch == now.load(Ordering::Relaxed));
+    let lease: Lease = Arc::new(move |broker_epoch| broker_epoch.0 == now.load(Ordering::Relaxed));
     let shared = Arc::new(Shared { broker_id: BROKER, logs, lease });
     let parts =
         PartitionParts { topic_partition, topic_id, topic_czxid: Zxid(1), log, shared, settings };
@@ -356,12 +356,12 @@ fn a_later_session_proves_nothing_of_a_leadership_of_an_earlier_life() {
         leader_epoch,
         ..led_for_two()
     };
-    partition.apply(&elected_at(30, 5), Some(20)).unwrap();
+    partition.apply(&elected_at(30, 5), Some(BrokerEpoch(20))).unwrap();
     assert!(partition.leads_for_sure());
     // The broker has registered again, and does not know yet who was elected since.
     registered.store(40, Ordering::Relaxed);
     assert!(!partition.leads_for_sure());
-    partition.apply(&elected_at(50, 6), Some(40)).unwrap();
+    partition.apply(&elected_at(50, 6), Some(BrokerEpoch(40))).unwrap();
     assert!(partition.leads_for_sure());
 }
 
@@ -396,11 +396,11 @@ fn soon() -> Instant {
 async fn what_was_written_without_anybody_waiting_is_committed_when_somebody_asks() {
     let folder = ottla_testing::folder();
     let partition = followed(&folder);
-    partition.apply(&led_here(), Some(0)).unwrap();
+    partition.apply(&led_here(), Some(BrokerEpoch(0))).unwrap();
     assert_eq!(partition.uncommitted_end(), None);
     append_one(&partition.log());
     assert_eq!(partition.high_watermark(), 0);
-    assert_eq!(partition.uncommitted_end(), Some((1, 0)));
+    assert_eq!(partition.uncommitted_end(), Some(LogEnd { offset: 1, epoch: 0 }));
     assert_eq!(partition.committed(1, 0, soon()).await, Ok(()));
     append_one(&partition.log());
     partition.flush_tail();
@@ -411,7 +411,7 @@ async fn what_was_written_without_anybody_waiting_is_committed_when_somebody_ask
 fn a_leader_that_may_have_been_deposed_tells_no_offsets_and_deletes_nothing() {
     let folder = ottla_testing::folder();
     let partition = leased(&folder, Arc::new(|_| false));
-    partition.apply(&led_for_two(), Some(0)).unwrap();
+    partition.apply(&led_for_two(), Some(BrokerEpoch(0))).unwrap();
     assert!(partition.is_leader());
     let listed = partition.list_offset(LATEST, Isolation::ReadUncommitted);
     assert_eq!(listed.err(), Some(ErrorCode::NotLeaderOrFollower));
@@ -424,13 +424,13 @@ async fn records_are_deleted_when_every_in_sync_replica_has_deleted_them() {
     let partition = followed(&folder);
     let both = vec![BROKER, BrokerId(2)];
     let state = PartitionImage { replicas: both.clone(), isr: both, ..led_here() };
-    partition.apply(&state, Some(0)).unwrap();
+    partition.apply(&state, Some(BrokerEpoch(0))).unwrap();
     append_one(&partition.log());
     partition.log().flush().unwrap();
     let follower_starts_at = |log_start_offset| {
         let position = FollowerPosition {
             cleaned_offset: 0,
-            follower: (BrokerId(2), 1),
+            follower: (BrokerId(2), BrokerEpoch(1)),
             current_leader_epoch: 0,
             last_fetched_epoch: 0,
             log_start_offset,
@@ -453,11 +453,11 @@ async fn records_are_deleted_when_every_in_sync_replica_has_deleted_them() {
 fn who_believes_in_an_earlier_leader_epoch_is_not_served_by_a_follower() {
     let folder = ottla_testing::folder();
     let partition = followed(&folder);
-    partition.apply(&led_here(), Some(0)).unwrap();
+    partition.apply(&led_here(), Some(BrokerEpoch(0))).unwrap();
     assert_eq!(partition.check_serves(0, true), Ok(()));
     let leader = Some(BrokerId(2));
     let elsewhere = PartitionImage { leader, leader_epoch: 1, ..led_here() };
-    partition.apply(&elsewhere, Some(0)).unwrap();
+    partition.apply(&elsewhere, Some(BrokerEpoch(0))).unwrap();
     assert_eq!(partition.check_serves(0, true), Err(ErrorCode::FencedLeaderEpoch));
     assert_eq!(partition.check_serves(1, true), Ok(()));
     assert_eq!(partition.check_serves(1, false), Err(ErrorCode::NotLeaderOrFollower));
@@ -533,7 +533,7 @@ fn the_last_fetch_tells_the_old_leader_who_was_elected() {
 fn who_has_still_to_cut_its_log_is_not_told_what_is_committed() {
     let folder = ottla_testing::folder();
     let partition = followed(&folder);
-    partition.apply(&led_here(), Some(0)).unwrap();
+    partition.apply(&led_here(), Some(BrokerEpoch(0))).unwrap();
     append_one(&partition.log());
     let key = (partition.topic_id(), 0);
     let told_at = |fetch_offset, last_fetched_epoch| {
@@ -553,7 +553,7 @@ fn who_has_still_to_cut_its_log_is_not_told_what_is_committed() {
 async fn a_backlog_leaves_its_pause_when_its_partition_can_no_longer_commit() {
     let folder = ottla_testing::folder();
     let partition = followed(&folder);
-    partition.apply(&led_here(), Some(0)).unwrap();
+    partition.apply(&led_here(), Some(BrokerEpoch(0))).unwrap();
     let (key, session) = ((partition.topic_id(), 0), FollowerSession::new(BrokerId(2), 7));
     let at = |fetch_offset| {
         let position =
@@ -597,7 +597,7 @@ fn a_follower_deletes_only_what_its_leader_has_deleted() {
     log.flush().unwrap();
     log.set_high_watermark(3);
     let leader = Some(BrokerId(2));
-    partition.apply(&PartitionImage { leader, ..led_here() }, Some(0)).unwrap();
+    partition.apply(&PartitionImage { leader, ..led_here() }, Some(BrokerEpoch(0))).unwrap();
     let delete = || {
         partition.take_retention_role();
         log.delete_old_segments(1_000_000).unwrap()
@@ -611,6 +611,8 @@ fn a_follower_deletes_only_what_its_leader_has_deleted() {
     };
     partition.append_fetched(fetched).unwrap();
     assert_eq!((delete(), log.local_start_offset()), (2, 2));
-    partition.apply(&PartitionImage { leader_epoch: 1, ..led_here() }, Some(0)).unwrap();
+    partition
+        .apply(&PartitionImage { leader_epoch: 1, ..led_here() }, Some(BrokerEpoch(0)))
+        .unwrap();
     assert_eq!((delete(), log.local_start_offset()), (1, 3));
 }

@@ -54,7 +54,7 @@ use crate::dir::log_dirs::LogDir;
 use crate::disk::files::Syncing;
 use crate::disk::page_cache;
 use crate::formats::checkpoints::OffsetRange;
-use crate::formats::leader_epochs::LeaderEpochs;
+use crate::formats::leader_epochs::{EpochEnd, LeaderEpochs};
 use crate::segment::timestamps::{TimestampSearch, TimestampedOffset};
 pub use append_validation::AppendOrigin;
 use append_validation::validate_for_leader;
@@ -462,10 +462,9 @@ impl Log {
         self.epochs.epoch_for_offset(offset)
     }
 
-    /// The largest epoch not above `leader_epoch`, and where it ends; (-1, -1) if unknown
-    /// (KIP-101).
-    pub fn end_offset_for_leader_epoch(&self, leader_epoch: i32) -> (i32, i64) {
-        self.epochs.end_offset_for(leader_epoch, self.log_end_offset()).unwrap_or((-1, -1))
+    /// The largest epoch not above `leader_epoch`, and where it ends (KIP-101).
+    pub fn end_offset_for_leader_epoch(&self, leader_epoch: i32) -> Option<EpochEnd> {
+        self.epochs.end_offset_for(leader_epoch, self.log_end_offset())
     }
 
     /// On becoming leader: the epoch starts at the log's end.

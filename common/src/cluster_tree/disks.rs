@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::{LogReport, codec, decode, encode};
-use crate::types::{BrokerId, TopicId};
+use crate::types::{BrokerEpoch, BrokerId, TopicId};
 
 /// How well the disk of a log directory works. *The timeout* is `log.dir.stall.timeout.ms`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -81,12 +81,12 @@ pub struct TroubledDisk {
 pub struct DiskReport {
     pub version: u32,
     /// The registration for which the report holds.
-    pub broker_epoch: i64,
+    pub broker_epoch: BrokerEpoch,
     pub disks: Vec<TroubledDisk>,
 }
 
 impl DiskReport {
-    pub fn new(broker_epoch: i64, disks: Vec<TroubledDisk>) -> Self {
+    pub fn new(broker_epoch: BrokerEpoch, disks: Vec<TroubledDisk>) -> Self {
         Self { version: 1, broker_epoch, disks }
     }
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::{PartitionState, codec, decode, encode};
-use crate::types::{BrokerId, TopicId, Uuid};
+use crate::types::{BrokerEpoch, BrokerId, TopicId, Uuid};
 
 /// Where a log ends. Of two logs of a partition, the greater one is the more complete.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -48,7 +48,7 @@ pub struct ReportedLog {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogReport {
     /// The registration for which `logs` holds; -1 before the broker has registered.
-    pub broker_epoch: i64,
+    pub broker_epoch: BrokerEpoch,
     /// Its replicas of partitions without a leader, by topic and partition number.
     pub logs: BTreeMap<TopicId, BTreeMap<i32, ReportedLog>>,
     /// Topics of which it has logs, and which the tree neither contains nor shows as deleted.

@@ -15,7 +15,7 @@ use ottla_common::cluster_tree::{
 use ottla_common::coordination::client::{Client, ClientConfig};
 use ottla_common::coordination::protocol::{Acl, CreateMode, Op};
 use ottla_common::shutdown::Shutdown;
-use ottla_common::types::{BrokerId, SessionId, Uuid, Zxid};
+use ottla_common::types::{BrokerEpoch, BrokerId, SessionId, Uuid, Zxid};
 use ottla_coordinator::server::{Config, Server};
 use ottla_metadata::config::BrokerConfig;
 use ottla_metadata::image::{BrokerImage, Delta, MetadataImage};
@@ -68,7 +68,7 @@ impl Fixture {
         let mut image = MetadataImage { zxid: Zxid(1), ..MetadataImage::default() };
         let broker = BrokerImage {
             id: BROKER,
-            broker_epoch: 1,
+            broker_epoch: BrokerEpoch(1),
             listeners: Vec::new(),
             rack: None,
             shutting_down: false,

@@ -124,7 +124,7 @@ async fn a_broker_whose_registration_is_deleted_registers_again() {
     let cluster = Cluster::connect(&[&brokers.bootstrap()], ClusterOptions::default()).await;
     Admin::new(cluster.unwrap()).create_topic(&NewTopic::new("t", 1, 1)).await.unwrap();
     let image = &brokers.broker(1).parts().image;
-    let before = image.load().brokers[&ONE].broker_epoch;
+    let before = image.load().brokers[&ONE].broker_epoch.0;
     let client = client_of(&brokers.coordinator.to_string()).await;
     client.delete(&BrokerRegistration::path(ONE), None).await.unwrap();
     let is_back = |image: &_| is_registered_since(image, before + 1);
@@ -134,7 +134,7 @@ async fn a_broker_whose_registration_is_deleted_registers_again() {
 }
 
 fn is_registered_since(image: &ottla_metadata::image::MetadataImage, epoch: i64) -> bool {
-    image.brokers.get(&ONE).is_some_and(|own| own.broker_epoch >= epoch)
+    image.brokers.get(&ONE).is_some_and(|own| own.broker_epoch.0 >= epoch)
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -274,7 +274,7 @@ fn forged_fetch(brokers: &Brokers, log_end_offset: i64) -> FetchRequest {
     FetchRequest {
         replica_state: ReplicaState {
             replica_id: 2,
-            replica_epoch: image.brokers[&BrokerId(2)].broker_epoch,
+            replica_epoch: image.brokers[&BrokerId(2)].broker_epoch.0,
             ..ReplicaState::default()
         },
         max_bytes: 1000,

@@ -27,20 +27,19 @@ use std::sync::Arc;
 
 use ottla_broker::controller::election::ElectionRules;
 use ottla_broker::controller::leaders::PartitionScan;
-use ottla_broker::replication::divergence::{
-    DivergingEpoch, LogEnd, cut_offset, divergence, is_prefix,
-};
+use ottla_broker::replication::divergence::{LogEnd, cut_offset, divergence, is_prefix};
 use ottla_broker::replication::leadership::succession::{
     LeadershipStatus, SILENCE_MAX_MS, Successor,
 };
 use ottla_broker::replication::leadership::{
     Beginning, Ends, FollowerFetch, IsrRound, Leadership, Outcome, Proposal,
 };
+use ottla_broker::replication::role::{CurrentRole, NextRole, next_role};
 use ottla_broker::replication::settings::{Durability, PartitionSettings};
 use ottla_common::cluster_tree::{DiskReport, PartitionState};
-use ottla_common::types::{BrokerId, Uuid, Zxid};
+use ottla_common::types::{BrokerEpoch, BrokerId, Uuid, Zxid};
 use ottla_metadata::image::{BrokerImage, MetadataImage, PartitionImage, TopicImage};
-use ottla_storage::formats::leader_epochs::LeaderEpochs;
+use ottla_storage::formats::leader_epochs::{EpochEnd, LeaderEpochs};
 
 use crate::{ReplicationBug, Simulation};
 use disks::Disk;
@@ -106,8 +105,8 @@ impl Log {
         self.epochs.latest().map_or(-1, |entry| entry.leader_epoch)
     }
 
-    fn end_of(&self, epoch: i32) -> (i32, i64) {
-        self.epochs.end_offset_for(epoch, self.end()).unwrap_or((-1, -1))
+    fn end_of(&self, epoch: i32) -> Option<EpochEnd> {
+        self.epochs.end_offset_for(epoch, self.end())
     }
 
     fn append(&mut self, record: Record) {
@@ -153,7 +152,7 @@ enum Role {
     /// `since` is the first leader epoch of this broker's uninterrupted leadership.
     Leader {
         since: i32,
-        broker_epoch: i64,
+        broker_epoch: BrokerEpoch,
         leadership: Box<Leadership>,
     },
     Follower {
@@ -175,7 +174,7 @@ struct Broker {
     role: Role,
     image: Arc<MetadataImage>,
     /// Its registration and the end of its session lease, as far as it knows.
-    broker_epoch: Option<i64>,
+    broker_epoch: Option<BrokerEpoch>,
     lease_until: u64,
     /// Unacknowledged records: end offset, epoch and value.
     waiting: Vec<(i64, i32, u64)>,
@@ -215,7 +214,7 @@ enum Event {
     Leased {
         to: usize,
         process: u64,
-        broker_epoch: i64,
+        broker_epoch: BrokerEpoch,
         sent: u64,
     },
     Image {
@@ -253,7 +252,7 @@ enum Event {
     Propose {
         from: usize,
         process: u64,
-        broker_epoch: i64,
+        broker_epoch: BrokerEpoch,
         proposal: Box<Proposal>,
         /// False if the simulator drops the reply.
         heard: bool,
@@ -274,7 +273,7 @@ enum Event {
         epoch: i32,
         state: PartitionState,
         version: i32,
-        leader_broker_epoch: Option<(BrokerId, i64)>,
+        leader_broker_epoch: Option<(BrokerId, BrokerEpoch)>,
     },
     ReportDisk {
         from: BrokerId,
@@ -288,7 +287,7 @@ enum Event {
 
 #[derive(Clone, Copy, Debug)]
 struct FetchRequest {
-    broker_epoch: i64,
+    broker_epoch: BrokerEpoch,
     epoch: i32,
     ends: Ends,
     last_epoch: i32,
@@ -307,7 +306,7 @@ struct EpochStart {
 #[derive(Clone, Debug)]
 enum Answer {
     Error,
-    Diverging(DivergingEpoch),
+    Diverging(EpochEnd),
     /// The first offset, the records, and the leader's high watermark.
     Records(i64, Vec<Record>, usize),
 }
@@ -320,7 +319,7 @@ struct Tree {
     version: i32,
     mzxid: i64,
     /// Each broker's epoch and the time of its last heartbeat.
-    registrations: BTreeMap<BrokerId, (i64, u64)>,
+    registrations: BTreeMap<BrokerId, (BrokerEpoch, u64)>,
     /// The process that holds each broker's session. The next process waits until the session ends.
     processes: BTreeMap<BrokerId, u64>,
     disks: BTreeMap<BrokerId, Arc<DiskReport>>,

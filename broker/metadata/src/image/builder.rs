@@ -15,7 +15,7 @@ use ottla_common::cluster_tree::{
     TopicAssignment, TrashedTopic, TreeHistory, TreePath,
 };
 use ottla_common::coordination::protocol::{Change, ChangeKind, SnapshotNode, Stat};
-use ottla_common::types::{BrokerId, TopicId, Zxid};
+use ottla_common::types::{BrokerEpoch, BrokerId, TopicId, Zxid};
 
 use super::flaws::{Origin, Scope, invalid_config};
 use super::{BrokerImage, Delta, Guarded, MetadataImage, Overrides, PartitionImage, TopicImage};
@@ -254,7 +254,7 @@ impl ImageBuilder {
         };
         let broker = BrokerImage {
             id,
-            broker_epoch: stat.czxid.0,
+            broker_epoch: BrokerEpoch(stat.czxid.0),
             listeners: registration.endpoints,
             rack: registration.rack,
             shutting_down: registration.shutting_down,

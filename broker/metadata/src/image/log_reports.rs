@@ -80,7 +80,7 @@ impl MetadataImage {
 mod tests {
     use ottla_common::cluster_tree::{BrokerRegistration, TroubledDisk};
     use ottla_common::coordination::protocol::{Change, ChangeKind, Stat};
-    use ottla_common::types::{Uuid, Zxid};
+    use ottla_common::types::{BrokerEpoch, Uuid, Zxid};
 
     use super::*;
 
@@ -97,7 +97,8 @@ mod tests {
         let broker = |watches_disks| BrokerRegistration { watches_disks, ..Default::default() };
         condition_after(ChangeKind::DataSet, path(1), broker(true).encode());
         let disks = vec![TroubledDisk { condition: DiskCondition::Full, partitions: None }];
-        let (report_path, report) = (DiskReport::path(BrokerId(1)), DiskReport::new(1, disks));
+        let (report_path, report) =
+            (DiskReport::path(BrokerId(1)), DiskReport::new(BrokerEpoch(1), disks));
         let conditions = [
             condition_after(ChangeKind::DataSet, report_path, report.encode()),
             condition_after(ChangeKind::DataSet, path(2), broker(false).encode()),

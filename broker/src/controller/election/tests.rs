@@ -4,7 +4,7 @@
 use super::*;
 use std::collections::BTreeMap;
 
-use ottla_common::types::Zxid;
+use ottla_common::types::{BrokerEpoch, Zxid};
 use proptest::prelude::*;
 
 const RULES: ElectionRules =
@@ -48,7 +48,7 @@ fn partitions() -> impl Strategy<Value = PartitionImage> {
 fn brokers() -> impl Strategy<Value = BTreeMap<BrokerId, Presence>> {
     let presence = (any::<bool>(), any::<bool>()).prop_map(|(is_new, is_leaving)| Presence {
         awaits_keys: false,
-        broker_epoch: if is_new { 200 } else { 50 },
+        broker_epoch: BrokerEpoch(if is_new { 200 } else { 50 }),
         is_leaving,
         disk: DiskCondition::Healthy,
     });
@@ -156,7 +156,7 @@ fn a_broker_that_awaits_keys_leads_only_if_no_other_can() {
     let election = |live: &'static [i32], awaiting: i32| {
         PartitionElection::new(&partition, 1, move |BrokerId(id)| {
             live.contains(&id).then_some(Presence {
-                broker_epoch: 50,
+                broker_epoch: BrokerEpoch(50),
                 is_leaving: false,
                 awaits_keys: id == awaiting,
                 disk: DiskCondition::Healthy,

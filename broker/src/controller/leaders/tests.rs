@@ -1,6 +1,6 @@
 //! Which partitions a controller checks, and when.
 
-use ottla_common::types::{Uuid, Zxid};
+use ottla_common::types::{BrokerEpoch, Uuid, Zxid};
 use ottla_metadata::image::{BrokerImage, Guarded, PartitionImage};
 
 use super::*;
@@ -11,7 +11,7 @@ fn cluster(live: &[i32], topics: &[&str]) -> MetadataImage {
     for id in live.iter().copied().map(BrokerId) {
         let broker = BrokerImage {
             id,
-            broker_epoch: i64::from(id.0) * 10,
+            broker_epoch: BrokerEpoch(i64::from(id.0) * 10),
             listeners: Vec::new(),
             rack: None,
             shutting_down: false,

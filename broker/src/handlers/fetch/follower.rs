@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_common::clock::monotonic_ms;
-use ottla_common::types::BrokerId;
+use ottla_common::types::{BrokerEpoch, BrokerId};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::frame::EncodedFrame;
 use ottla_protocol::messages::fetch::request::FetchPartition;
@@ -41,8 +41,7 @@ use crate::replication::throttle::Throttle;
 /// The longest that a follower's fetch waits.
 const WAIT_MAX: Duration = Duration::from_millis(FETCH_WAIT_MAX_MS);
 
-/// A broker and its broker epoch.
-pub(crate) type Follower = (BrokerId, i64);
+pub(crate) type Follower = (BrokerId, BrokerEpoch);
 
 /// Returns the follower that sent this fetch; `None` if it came from a consumer. Fails with
 /// CLUSTER_AUTHORIZATION_FAILED if the connection is not authenticated as that broker, and
@@ -61,6 +60,7 @@ pub(crate) fn of(context: &Context, request: &FetchRequest) -> Result<Option<Fol
     if !is_proved || context.version() < TOPIC_IDS_FROM || broker_epoch < 0 {
         return Err(ErrorCode::ClusterAuthorizationFailed);
     }
+    let broker_epoch = BrokerEpoch(broker_epoch);
     let known = context.image.brokers.get(&broker_id);
     if known.is_some_and(|known| known.broker_epoch > broker_epoch) {
         return Err(ErrorCode::StaleBrokerEpoch);

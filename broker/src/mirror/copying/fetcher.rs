@@ -23,13 +23,13 @@ use ottla_common::types::{BrokerId, TopicId, TopicPartition};
 use ottla_metadata::limits::MIRROR_FETCH_SIZE_MAX;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::fetch::{FetchRequest, FetchResponse};
+use ottla_storage::formats::leader_epochs::EpochEnd;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep};
 
 use super::findings::Found;
 use crate::mirror::link::Link;
 use crate::mirror::source::Source;
-use crate::replication::divergence::DivergingEpoch;
 use crate::replication::throttle::Throttle;
 pub(super) use copy::Assigned;
 use copy::{CopyFailure, PartitionCopy};
@@ -144,8 +144,8 @@ impl Fetcher {
         let mut answers = ends_of_epochs(connection, &asked).await?;
         for (name, query) in asked {
             let answer = answers.remove(&name).unwrap_or(Err(ErrorCode::UnknownTopicOrPartition));
-            let end = answer
-                .map(|end| DivergingEpoch { epoch: end.leader_epoch, end_offset: end.end_offset });
+            let end =
+                answer.map(|end| EpochEnd { epoch: end.leader_epoch, end_offset: end.end_offset });
             self.step(copies, &name, |copy| copy.check(query.epoch, end?));
         }
         Ok(())

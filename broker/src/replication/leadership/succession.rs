@@ -163,6 +163,7 @@ mod tests {
     use super::super::{Beginning, FollowerFetch, IsrRound};
     use super::*;
     use crate::replication::settings::Durability;
+    use ottla_common::types::BrokerEpoch;
     use ottla_metadata::image::PartitionImage;
 
     const SETTINGS: PartitionSettings =
@@ -217,7 +218,7 @@ mod tests {
         let ends = Ends { log_end_offset: 0, flushed_offset: 0 };
         let fetch = FollowerFetch {
             broker_id: BrokerId(3),
-            broker_epoch: 7,
+            broker_epoch: BrokerEpoch(7),
             log_start_offset: 0,
             ends,
             now_ms: 0,

@@ -1,7 +1,7 @@
 //! Tests of one leadership: commits, and replicas that join and leave the ISR.
 
 use super::*;
-use ottla_common::types::Zxid;
+use ottla_common::types::{BrokerEpoch, Zxid};
 
 const DISK: Durability = Durability::Disk;
 const LAG_MS: u64 = 1000;
@@ -37,7 +37,7 @@ fn settings(min_insync: usize) -> PartitionSettings {
 }
 
 fn fetch(leadership: &mut Leadership, broker: i32, end: i64, leader_end: i64, now_ms: u64) {
-    let (broker_id, broker_epoch) = (BrokerId(broker), 7);
+    let (broker_id, broker_epoch) = (BrokerId(broker), BrokerEpoch(7));
     let fetch =
         FollowerFetch { broker_id, broker_epoch, log_start_offset: 0, ends: ends(end), now_ms };
     leadership.fetched(fetch, leader_end, DISK).unwrap();
@@ -65,7 +65,7 @@ fn nothing_is_committed_before_every_in_sync_replica_was_heard_of() {
 fn what_is_written_and_not_on_disk_does_not_count() {
     let mut leadership = led_by_one(&[1, 2]);
     let written = Ends { log_end_offset: 12, flushed_offset: 9 };
-    let (broker_id, broker_epoch, log_start_offset) = (BrokerId(2), 7, 0);
+    let (broker_id, broker_epoch, log_start_offset) = (BrokerId(2), BrokerEpoch(7), 0);
     let fetch =
         FollowerFetch { broker_id, broker_epoch, log_start_offset, ends: written, now_ms: 0 };
     leadership.fetched(fetch, 12, DISK).unwrap();
@@ -180,7 +180,7 @@ fn who_left_does_not_come_back_by_what_it_said_before() {
     assert_eq!(propose(&mut leadership, 13, 12 + LAG_MS), None);
     fetch(&mut leadership, 2, 12, 13, 13 + LAG_MS);
     let proposal = propose(&mut leadership, 13, 13 + LAG_MS).unwrap();
-    assert_eq!(proposal.joining, [(BrokerId(2), 7)]);
+    assert_eq!(proposal.joining, [(BrokerId(2), BrokerEpoch(7))]);
 }
 
 #[test]
@@ -190,7 +190,7 @@ fn who_gave_its_place_up_does_not_come_back_by_what_it_said_before() {
     assert_eq!(leadership.update(&state(&[1], 1)), ids(&[2]), "it has to say it again");
     assert_eq!(propose(&mut leadership, 12, 1), None);
     fetch(&mut leadership, 2, 12, 12, 2);
-    assert_eq!(propose(&mut leadership, 12, 2).unwrap().joining, [(BrokerId(2), 7)]);
+    assert_eq!(propose(&mut leadership, 12, 2).unwrap().joining, [(BrokerId(2), BrokerEpoch(7))]);
 }
 
 #[test]
@@ -202,7 +202,7 @@ fn who_has_caught_up_joins_and_counts_before_that_is_known() {
     assert_eq!(propose(&mut leadership, 12, 0), None, "11 is below the high watermark");
     fetch(&mut leadership, 3, 12, 12, 0);
     let proposal = propose(&mut leadership, 12, 0).unwrap();
-    assert_eq!(proposal.joining, [(BrokerId(3), 7)]);
+    assert_eq!(proposal.joining, [(BrokerId(3), BrokerEpoch(7))]);
     assert_eq!(propose(&mut leadership, 12, 0), None, "one change at a time");
     fetch(&mut leadership, 2, 15, 15, 0);
     assert_eq!(leadership.advance(ends(15), settings(2)), None, "3 may be in the ISR already");
@@ -284,7 +284,7 @@ fn fetches_of_strangers_and_of_earlier_lives_do_not_count() {
     let mut leadership = led_by_one(&[1, 2]);
     let fetch = |broker: i32, broker_epoch| FollowerFetch {
         broker_id: BrokerId(broker),
-        broker_epoch,
+        broker_epoch: BrokerEpoch(broker_epoch),
         log_start_offset: 0,
         ends: ends(12),
         now_ms: 0,

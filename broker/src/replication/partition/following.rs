@@ -14,9 +14,10 @@ use ottla_common::clock::wall_time_ms;
 use ottla_common::types::BrokerId;
 use ottla_protocol::record_batch::{batches, last_gap_end};
 use ottla_storage::error::{AppendError, StorageError};
+use ottla_storage::formats::leader_epochs::EpochEnd;
 
 use super::{FlushSignal, Partition, Role};
-use crate::replication::divergence::{DivergingEpoch, cut_offset};
+use crate::replication::divergence::cut_offset;
 use crate::replication::leadership::Ends;
 
 #[derive(Debug, thiserror::Error)]
@@ -214,7 +215,7 @@ impl Partition {
     pub(crate) fn truncate_diverging(
         &self,
         leader_epoch: i32,
-        diverging: DivergingEpoch,
+        diverging: EpochEnd,
     ) -> Result<(), FollowError> {
         self.following(leader_epoch, || {
             let known = |epoch| self.log().end_offset_for_leader_epoch(epoch);

@@ -110,6 +110,7 @@ mod tests {
     use std::sync::Arc;
     use std::time::Duration;
 
+    use ottla_common::types::BrokerEpoch;
     use ottla_protocol::records::{BatchBuilder, BatchOptions};
     use tokio::time::Instant;
 
@@ -128,7 +129,7 @@ mod tests {
         current_leader_epoch: i32,
     ) -> (Arc<Partition>, Arc<FollowerSession>) {
         let partition = leased(folder, Arc::new(|_| false));
-        partition.apply(&led_for_two(), Some(0)).unwrap();
+        partition.apply(&led_for_two(), Some(BrokerEpoch(0))).unwrap();
         let session = FollowerSession::new(FOLLOWER, 7);
         let position = Position {
             current_leader_epoch,
@@ -169,7 +170,7 @@ mod tests {
     fn a_renewed_session_ends_a_doubt() {
         let folder = ottla_testing::folder();
         let partition = leased(&folder, Arc::new(|_| true));
-        partition.apply(&led_for_two(), Some(0)).unwrap();
+        partition.apply(&led_for_two(), Some(BrokerEpoch(0))).unwrap();
         let status_without_session = |now_ms| {
             let Role::Leader { leadership, .. } = &*partition.role.read() else { panic!() };
             leadership.lock().status(now_ms, partition.settings(), |_| None)

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use ottla_common::clock::wall_time_ms;
-use ottla_common::types::BrokerId;
+use ottla_common::types::{BrokerEpoch, BrokerId};
 use ottla_common::verification::Verification;
 use ottla_metadata::limits::UNFLUSHED_SIZE_MAX;
 use ottla_protocol::error_code::ErrorCode;
@@ -19,14 +19,14 @@ use super::{ACKS_ALL, AppendRefused, AppendRequest, Appended, Partition, Role, c
 use crate::replication::divergence::LogEnd;
 use crate::replication::follower_session::FollowerUpdate;
 use crate::replication::leadership::{
-    Ends, FetchRefused, FollowerFetch, IsrRound, Leadership, Outcome, Proposal,
+    Ends, FetchRefused, FollowerFetch, InSyncFollower, IsrRound, Leadership, Outcome, Proposal,
 };
 use crate::replication::settings::{Durability, PartitionSettings};
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct FollowerPosition {
     /// The follower and its broker epoch.
-    pub follower: (BrokerId, i64),
+    pub follower: (BrokerId, BrokerEpoch),
     /// The follower's current leader epoch.
     pub current_leader_epoch: i32,
     /// The leader epoch of its last record; -1 if its log is empty.
@@ -129,14 +129,15 @@ impl Partition {
     /// Returns the log end and leader epoch, for [`Partition::committed`], if records acknowledged
     /// with `acks=1` may be uncommitted only because no request has waited for a flush. Requests
     /// that flush.
-    pub(crate) fn uncommitted_end(&self) -> Option<(i64, i32)> {
+    pub(crate) fn uncommitted_end(&self) -> Option<LogEnd> {
         let end = match &*self.role.read() {
             Role::Leader { leader_epoch, leadership, .. } if self.needs_disk() => {
                 let end_offset = self.log().log_end_offset();
                 let leadership = leadership.lock();
                 let may_be = leadership.commits(self.settings());
                 let is_uncommitted = leadership.high_watermark() < end_offset;
-                (may_be && is_uncommitted).then_some((end_offset, *leader_epoch))
+                (may_be && is_uncommitted)
+                    .then_some(LogEnd { offset: end_offset, epoch: *leader_epoch })
             }
             _ => None,
         };
@@ -321,7 +322,7 @@ impl Partition {
     }
 
     /// The in-sync followers, each with its log end offset; empty if this broker does not lead.
-    pub(crate) fn in_sync_followers(&self) -> Vec<(BrokerId, i64)> {
+    pub(crate) fn in_sync_followers(&self) -> Vec<InSyncFollower> {
         self.with_leadership(|leadership, _| leadership.in_sync_followers()).unwrap_or_default()
     }
 

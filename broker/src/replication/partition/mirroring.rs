@@ -15,6 +15,7 @@ use ottla_common::clock::wall_time_ms;
 use ottla_metadata::image::{MetadataImage, PartitionImage};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_storage::error::{AppendError, StorageError};
+use ottla_storage::formats::leader_epochs::EpochEnd;
 use ottla_storage::log::AppendOrigin;
 use parking_lot::Mutex;
 
@@ -231,7 +232,7 @@ impl Partition {
     }
 
     /// Where an epoch ends, as the leader tells its followers.
-    pub(super) fn end_for_follower(&self, epoch: i32) -> (i32, i64) {
+    pub(super) fn end_for_follower(&self, epoch: i32) -> Option<EpochEnd> {
         let log = self.log();
         let end_of = |epoch| log.end_offset_for_leader_epoch(epoch);
         if !self.is_copy() {
@@ -252,7 +253,7 @@ impl Partition {
 
     /// Answers a consumer that validates its position in an epoch whose end was not copied yet.
     /// The log's end would make it seek back, and an unknown epoch reset its position.
-    pub(super) fn open_epoch_of_copy(&self, epoch: i32) -> Option<Result<(i32, i64), ErrorCode>> {
+    pub(super) fn open_epoch_of_copy(&self, epoch: i32) -> Option<Result<EpochEnd, ErrorCode>> {
         if !self.is_copy() || epoch < 0 {
             return None;
         }
@@ -260,8 +261,11 @@ impl Partition {
         let source_end_offset = self.mirroring.source_end_offset.load(Ordering::Relaxed);
         // The source may have led an epoch without a write, which would never be copied.
         let is_to_come = epoch > latest && self.log().log_end_offset() < source_end_offset;
-        let end =
-            if is_to_come { Err(ErrorCode::OffsetNotAvailable) } else { Ok((epoch, i64::MAX)) };
+        let end = if is_to_come {
+            Err(ErrorCode::OffsetNotAvailable)
+        } else {
+            Ok(EpochEnd { epoch, end_offset: i64::MAX })
+        };
         (epoch >= latest).then_some(end)
     }
 }

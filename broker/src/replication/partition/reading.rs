@@ -6,9 +6,10 @@ use std::sync::{Arc, Weak};
 use ottla_common::types::BrokerId;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_storage::disk::page_cache::cached_only;
+use ottla_storage::formats::leader_epochs::EpochEnd;
 
 use super::{Isolation, Partition, Reader, Role, TimestampedOffset, check_epoch};
-use crate::replication::divergence::{DivergingEpoch, LogEnd, divergence, is_prefix};
+use crate::replication::divergence::{LogEnd, divergence, is_prefix};
 use crate::replication::follower_session::{FollowerSession, FollowerUpdate, Key};
 use crate::replication::leadership::succession::LeadershipStatus;
 use crate::replication::outcome;
@@ -42,7 +43,7 @@ impl Partition {
 
     /// The point from which the reader's log differs from this one, given the end of the reader's
     /// log; `None` if it does not.
-    pub(super) fn divergence(&self, end: LogEnd) -> Option<DivergingEpoch> {
+    pub(super) fn divergence(&self, end: LogEnd) -> Option<EpochEnd> {
         divergence(end, |epoch| self.end_for_follower(epoch))
     }
 
@@ -226,16 +227,19 @@ impl Partition {
     pub(crate) fn end_offset_for_leader_epoch(
         &self,
         leader_epoch: i32,
-    ) -> Result<(i32, i64), ErrorCode> {
+    ) -> Result<Option<EpochEnd>, ErrorCode> {
         if let Some(end) = self.end_of_evicted_epoch(leader_epoch) {
-            return Ok(end);
+            return Ok(Some(end));
         }
-        self.open_epoch_of_copy(leader_epoch).unwrap_or_else(|| Ok(self.end_of_epoch(leader_epoch)))
+        Ok(self
+            .open_epoch_of_copy(leader_epoch)
+            .transpose()?
+            .or_else(|| self.end_of_epoch(leader_epoch)))
     }
 
     /// The log's largest leader epoch that is not above `leader_epoch`, and its end offset;
-    /// (-1, -1) for an epoch after the latest one.
-    pub(crate) fn end_of_epoch(&self, leader_epoch: i32) -> (i32, i64) {
+    /// `None` for an epoch after the latest one.
+    pub(crate) fn end_of_epoch(&self, leader_epoch: i32) -> Option<EpochEnd> {
         self.log().end_offset_for_leader_epoch(leader_epoch)
     }
 }

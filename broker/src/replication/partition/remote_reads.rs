@@ -11,6 +11,7 @@ use ottla_bucket::format::manifest::Manifest;
 use ottla_bucket::format::piece::Chunk;
 use ottla_bucket::reader::RemoteRead;
 use ottla_protocol::error_code::ErrorCode;
+use ottla_storage::formats::leader_epochs::EpochEnd;
 
 use super::{
     Isolation, Partition, PartitionRead, ReadPurpose, ReadRefused, ReadRequest, Reader,
@@ -239,10 +240,11 @@ impl Partition {
 
     /// Where an epoch ends that has left the log, if a manifest is at hand. Without one, the log
     /// answers with its start, which no consumer takes for a truncation.
-    pub(super) fn end_of_evicted_epoch(&self, leader_epoch: i32) -> Option<(i32, i64)> {
+    pub(super) fn end_of_evicted_epoch(&self, leader_epoch: i32) -> Option<EpochEnd> {
         let known = self.tier.manifest.lock().clone()?;
-        let found = known.manifest.end_of_epoch(leader_epoch).filter(|_| leader_epoch >= 0);
-        found.filter(|(_, end)| self.remote_offsets().contains(end))
+        let (epoch, end_offset) =
+            known.manifest.end_of_epoch(leader_epoch).filter(|_| leader_epoch >= 0)?;
+        self.remote_offsets().contains(&end_offset).then_some(EpochEnd { epoch, end_offset })
     }
 
     /// Estimates the bytes from `offset` to the local start.

@@ -12,6 +12,7 @@ use super::{
     ACKS_ALL, AppendRefused, AppendRequest, Appended, FirstWrite, Partition, TransactionMarker,
     Verification,
 };
+use crate::replication::divergence::LogEnd;
 
 impl Partition {
     /// Whether the transaction of a client's batch is open here, or has to be verified with the
@@ -77,15 +78,15 @@ impl Partition {
         &self,
         marker: TransactionMarker,
         began_before_epoch: i32,
-    ) -> Result<Option<(i64, i32)>, ErrorCode> {
+    ) -> Result<Option<LogEnd>, ErrorCode> {
         let leader_epoch = {
             let role = self.role.read();
             self.check_takes(&role, ACKS_ALL)?;
             role.leader_epoch()
         };
         let log = self.log();
-        let (_, limit) = log.end_offset_for_leader_epoch(began_before_epoch.saturating_sub(1));
-        let limit = if limit < 0 { i64::MAX } else { limit };
+        let before = log.end_offset_for_leader_epoch(began_before_epoch.saturating_sub(1));
+        let limit = before.map_or(i64::MAX, |end| end.end_offset);
         let is_open = log.active_producers().iter().any(|producer| {
             producer.producer_id == marker.producer_id
                 && (0..limit).contains(&producer.current_txn_start_offset)
@@ -95,7 +96,7 @@ impl Partition {
         }
         let end_offset = log.log_end_offset();
         self.flush_tail();
-        Ok(Some((end_offset, leader_epoch)))
+        Ok(Some(LogEnd { offset: end_offset, epoch: leader_epoch }))
     }
 
     /// As the first leader of logs from the trash whose markers are lost, aborts their open
@@ -153,7 +154,7 @@ mod tests {
     use std::time::Duration;
 
     use bytes::Bytes;
-    use ottla_common::types::BrokerId;
+    use ottla_common::types::{BrokerEpoch, BrokerId};
     use ottla_protocol::records::BatchBuilder;
     use tokio::time::Instant;
 
@@ -170,7 +171,7 @@ mod tests {
         let only = vec![BrokerId(1)];
         let state =
             PartitionImage { replicas: only.clone(), isr: only, leader_epoch, ..led_for_two() };
-        partition.apply(&state, Some(0)).unwrap();
+        partition.apply(&state, Some(BrokerEpoch(0))).unwrap();
     }
 
     /// One record of producer 7 in epoch 0.

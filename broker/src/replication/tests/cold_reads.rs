@@ -4,6 +4,7 @@ use std::sync::{Mutex, mpsc};
 use std::thread::ThreadId;
 
 use ottla_common::platform::platform;
+use ottla_common::types::BrokerEpoch;
 use ottla_protocol::record_batch::{BATCH_HEADER_SIZE, batches};
 use ottla_protocol::wire::Records;
 
@@ -54,7 +55,7 @@ fn filled(logs: &Arc<LogManager>, topic: &str) -> Arc<Partition> {
         }),
         settings: settings(Durability::PageCache),
     });
-    partition.apply(&led_here(), Some(0)).unwrap();
+    partition.apply(&led_here(), Some(BrokerEpoch(0))).unwrap();
     for _ in 0..BATCHES {
         let mut builder = BatchBuilder::new(BatchOptions::default());
         builder.append(1, None, Some(&[7; 40_000]), &[]).unwrap();
@@ -101,7 +102,7 @@ async fn a_read_that_waits_for_the_disk_holds_up_nothing_else() {
     assert_eq!(warm.read(fetch_from(2)).await.unwrap().next_offset, 2 * BATCHES);
     // The read holds neither the log's lock nor the role's.
     append_one(&cold.log());
-    cold.apply(&led_here(), Some(0)).unwrap();
+    cold.apply(&led_here(), Some(BrokerEpoch(0))).unwrap();
     assert!(!reading.is_finished());
 
     drop(answer);

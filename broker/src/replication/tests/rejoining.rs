@@ -1,5 +1,7 @@
 //! A follower reports only changes. On an idle partition it must still get back into the ISR.
 
+use ottla_common::types::BrokerEpoch;
+
 use super::*;
 use crate::replication::follower_session::{FollowerSession, Position};
 use crate::replication::leadership::Ends;
@@ -11,7 +13,7 @@ const FOLLOWER: BrokerId = BrokerId(2);
 fn report(partition: &Partition, position: Position) -> bool {
     let offset = position.fetch_offset;
     let position = FollowerPosition {
-        follower: (FOLLOWER, 7),
+        follower: (FOLLOWER, BrokerEpoch(7)),
         current_leader_epoch: position.current_leader_epoch,
         last_fetched_epoch: position.last_fetched_epoch,
         log_start_offset: 0,
@@ -30,7 +32,7 @@ fn list(partition: &Arc<Partition>, session: &Arc<FollowerSession>, position: Po
 
 fn remove_follower(partition: &Partition) {
     let state = PartitionImage { isr: vec![BROKER], state_version: 1, ..led_for_two() };
-    partition.apply(&state, Some(0)).unwrap();
+    partition.apply(&state, Some(BrokerEpoch(0))).unwrap();
 }
 
 fn error(session: &FollowerSession) -> Option<ErrorCode> {
@@ -45,7 +47,7 @@ fn a_follower_that_is_removed_in_the_middle_of_its_fetch_is_asked_again() {
     for has_fetched_before in [false, true] {
         let folder = ottla_testing::folder();
         let partition = leased(&folder, Arc::new(|_| true));
-        partition.apply(&led_for_two(), Some(0)).unwrap();
+        partition.apply(&led_for_two(), Some(BrokerEpoch(0))).unwrap();
         let session = FollowerSession::new(FOLLOWER, 7);
         if has_fetched_before {
             report(&partition, EMPTY);
@@ -65,7 +67,7 @@ fn a_follower_that_is_removed_in_the_middle_of_its_fetch_is_asked_again() {
 fn a_removed_follower_whose_log_diverges_is_served_so_that_it_can_truncate() {
     let folder = ottla_testing::folder();
     let partition = leased(&folder, Arc::new(|_| true));
-    partition.apply(&led_for_two(), Some(0)).unwrap();
+    partition.apply(&led_for_two(), Some(BrokerEpoch(0))).unwrap();
     remove_follower(&partition);
     let ahead = Position { fetch_offset: 5, last_fetched_epoch: 0, ..EMPTY };
     let session = FollowerSession::new(FOLLOWER, 7);
@@ -78,7 +80,7 @@ fn a_removed_follower_whose_log_diverges_is_served_so_that_it_can_truncate() {
 fn a_follower_that_was_ahead_is_asked_again_once_the_leader_has_the_same_records() {
     let folder = ottla_testing::folder();
     let partition = leased(&folder, Arc::new(|_| true));
-    partition.apply(&led_for_two(), Some(0)).unwrap();
+    partition.apply(&led_for_two(), Some(BrokerEpoch(0))).unwrap();
     let ahead = Position { fetch_offset: 1, last_fetched_epoch: 0, ..EMPTY };
     let session = FollowerSession::new(FOLLOWER, 7);
     report(&partition, ahead);
@@ -91,10 +93,10 @@ fn a_follower_that_was_ahead_is_asked_again_once_the_leader_has_the_same_records
 fn a_former_leader_flushes_the_records_that_nobody_waited_for() {
     let folder = ottla_testing::folder();
     let partition = followed(&folder);
-    partition.apply(&led_for_two(), Some(0)).unwrap();
+    partition.apply(&led_for_two(), Some(BrokerEpoch(0))).unwrap();
     append_one(&partition.log());
     let moved = PartitionImage { leader: Some(FOLLOWER), leader_epoch: 1, ..led_for_two() };
-    partition.apply(&moved, Some(0)).unwrap();
+    partition.apply(&moved, Some(BrokerEpoch(0))).unwrap();
     let (flushed, signals) = std::sync::mpsc::channel();
     partition.on_flushed(Some(Arc::new(move || flushed.send(()).unwrap_or_default())));
     partition.flush_tail();

@@ -1,6 +1,7 @@
 //! Idempotent producers that retry a batch.
 
 use bytes::Bytes;
+use ottla_common::types::BrokerEpoch;
 
 use super::*;
 use crate::replication::outcome::{AppendRequest, Appended};
@@ -37,12 +38,16 @@ fn both_in_sync() -> PartitionImage {
 fn a_new_leader_recognises_a_retried_batch_that_it_replicated_as_a_follower() {
     let folder = ottla_testing::folder();
     let partition = followed(&folder);
-    partition.apply(&PartitionImage { leader: Some(OTHER), ..both_in_sync() }, Some(0)).unwrap();
+    partition
+        .apply(&PartitionImage { leader: Some(OTHER), ..both_in_sync() }, Some(BrokerEpoch(0)))
+        .unwrap();
     let fetched =
         Fetched { leader_epoch: 0, records: batch(0), high_watermark: 0, log_start_offset: 0 };
     partition.append_fetched(fetched).unwrap();
     // The old leader died before it acknowledged the batch.
-    partition.apply(&PartitionImage { leader_epoch: 1, ..both_in_sync() }, Some(0)).unwrap();
+    partition
+        .apply(&PartitionImage { leader_epoch: 1, ..both_in_sync() }, Some(BrokerEpoch(0)))
+        .unwrap();
     let retried = produce(&partition, 0);
     assert_eq!((retried.base_offset, partition.log_end_offset()), (0, 1));
     assert_eq!((produce(&partition, 1).base_offset, partition.log_end_offset()), (1, 2));
@@ -52,7 +57,7 @@ fn a_new_leader_recognises_a_retried_batch_that_it_replicated_as_a_follower() {
 async fn a_retry_after_a_timeout_with_a_paused_follower_is_appended_once() {
     let folder = ottla_testing::folder();
     let partition = followed(&folder);
-    partition.apply(&both_in_sync(), Some(0)).unwrap();
+    partition.apply(&both_in_sync(), Some(BrokerEpoch(0))).unwrap();
     let first = produce(&partition, 0);
     let timed_out =
         partition.committed(first.last_offset + 1, first.leader_epoch, Instant::now()).await;
@@ -68,7 +73,7 @@ async fn a_retry_after_a_timeout_with_a_paused_follower_is_appended_once() {
         partition.log().flush().unwrap();
         let position = FollowerPosition {
             cleaned_offset: 0,
-            follower: (OTHER, 1),
+            follower: (OTHER, BrokerEpoch(1)),
             current_leader_epoch: 0,
             last_fetched_epoch: 0,
             log_start_offset: 0,
@@ -86,7 +91,9 @@ async fn a_retry_after_a_timeout_with_a_paused_follower_is_appended_once() {
 fn a_follower_that_cannot_append_still_deletes_what_its_leader_has_deleted() {
     let folder = ottla_testing::folder();
     let partition = followed(&folder);
-    partition.apply(&PartitionImage { leader: Some(OTHER), ..both_in_sync() }, Some(0)).unwrap();
+    partition
+        .apply(&PartitionImage { leader: Some(OTHER), ..both_in_sync() }, Some(BrokerEpoch(0)))
+        .unwrap();
     let fetched = |records, offset| Fetched {
         leader_epoch: 0,
         records,

@@ -1,5 +1,7 @@
 //! What a replica's log knows of the compaction of the other replicas.
 
+use ottla_common::types::BrokerEpoch;
+
 use super::*;
 
 #[test]
@@ -8,15 +10,15 @@ fn what_is_known_of_other_replicas_ends_with_the_role() {
     let partition = followed(&folder);
     let cleaned_elsewhere = || partition.log().offsets().cleaned_elsewhere;
     assert_eq!(cleaned_elsewhere(), 0, "the metadata may not have arrived yet");
-    partition.apply(&led_here(), Some(0)).unwrap();
+    partition.apply(&led_here(), Some(BrokerEpoch(0))).unwrap();
     assert_eq!(cleaned_elsewhere(), i64::MAX, "there is no other replica");
-    partition.apply(&led_for_two(), Some(0)).unwrap();
+    partition.apply(&led_for_two(), Some(BrokerEpoch(0))).unwrap();
     assert_eq!(cleaned_elsewhere(), 0, "a replica was added");
-    partition.apply(&led_elsewhere(1, None), Some(0)).unwrap();
+    partition.apply(&led_elsewhere(1, None), Some(BrokerEpoch(0))).unwrap();
     assert!(partition.note_cleaned_everywhere(0, 9).is_err(), "an answer of the old leader");
     partition.note_cleaned_everywhere(1, 7).unwrap();
     assert_eq!(cleaned_elsewhere(), 7);
-    partition.apply(&led_elsewhere(2, Some(2)), Some(0)).unwrap();
+    partition.apply(&led_elsewhere(2, Some(2)), Some(BrokerEpoch(0))).unwrap();
     assert_eq!(cleaned_elsewhere(), 0, "the new leader may reuse offsets");
 }
 
@@ -36,7 +38,7 @@ fn an_old_compacted_copy_is_not_continued_by_a_new_assignment() {
         }
         let (replicas, isr) = (vec![BrokerId(2), BROKER], vec![BrokerId(2)]);
         let state = PartitionImage { replicas, isr, adding, ..led_elsewhere(1, None) };
-        partition.apply(&state, Some(0)).unwrap();
+        partition.apply(&state, Some(BrokerEpoch(0))).unwrap();
         assert_eq!(log.offsets().end, end, "{state:?}, old: {is_old}");
     }
 }

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use super::messages::MarkerGuard;
 use crate::groups::Groups;
 use crate::internal_topics::{CONSUMER_OFFSETS, UncommittedReply};
+use crate::replication::divergence::LogEnd;
 use crate::replication::partition::{Partition, TransactionMarker};
 use crate::replication::replica_manager::ReplicaManager;
 
@@ -72,7 +73,8 @@ impl LocalMarkers {
                 return Err(ErrorCode::UnknownTopicOrPartition);
             }
             if let Some(epoch) = guard.began_before_epoch
-                && let Some((end_offset, leader_epoch)) = partition.ended_by(marker, epoch)?
+                && let Some(LogEnd { offset: end_offset, epoch: leader_epoch }) =
+                    partition.ended_by(marker, epoch)?
             {
                 let partition = partition.clone();
                 return Ok(PartitionMarker::Log { partition, end_offset, leader_epoch });

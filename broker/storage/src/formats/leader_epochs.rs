@@ -9,6 +9,14 @@ pub struct EpochEntry {
     pub start_offset: i64,
 }
 
+/// Where a leader epoch ends in a log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct EpochEnd {
+    pub epoch: i32,
+    /// The offset after its last record.
+    pub end_offset: i64,
+}
+
 /// Both epochs and start offsets are strictly increasing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LeaderEpochs {
@@ -63,20 +71,18 @@ impl LeaderEpochs {
     /// The largest epoch that is not above `leader_epoch`, and the offset where it ends. An epoch
     /// older than all known ones ends where the oldest known one begins. `None` for an epoch above
     /// the latest.
-    pub fn end_offset_for(&self, leader_epoch: i32, log_end_offset: i64) -> Option<(i32, i64)> {
+    pub fn end_offset_for(&self, leader_epoch: i32, log_end_offset: i64) -> Option<EpochEnd> {
         let latest = self.latest()?;
         if leader_epoch < 0 || leader_epoch > latest.leader_epoch {
             return None;
         }
         if leader_epoch == latest.leader_epoch {
-            return Some((leader_epoch, log_end_offset));
+            return Some(EpochEnd { epoch: leader_epoch, end_offset: log_end_offset });
         }
         let count = self.entries.partition_point(|entry| entry.leader_epoch <= leader_epoch);
         let end_offset = self.entries.get(count)?.start_offset;
-        match count.checked_sub(1).and_then(|number| self.entries.get(number)) {
-            Some(found) => Some((found.leader_epoch, end_offset)),
-            None => Some((leader_epoch, end_offset)),
-        }
+        let found = count.checked_sub(1).and_then(|number| self.entries.get(number));
+        Some(EpochEnd { epoch: found.map_or(leader_epoch, |entry| entry.leader_epoch), end_offset })
     }
 
     /// Removes epochs that begin at `end_offset` or later. Returns whether anything changed.
@@ -118,10 +124,11 @@ mod tests {
     #[test]
     fn a_follower_learns_where_an_epoch_ended() {
         let epochs = epochs(&[(2, 10), (4, 20), (7, 35)]);
-        assert_eq!(epochs.end_offset_for(7, 50), Some((7, 50)), "the newest ends at the log's end");
-        assert_eq!(epochs.end_offset_for(4, 50), Some((4, 35)));
-        assert_eq!(epochs.end_offset_for(6, 50), Some((4, 35)), "5 and 6 wrote nothing here");
-        assert_eq!(epochs.end_offset_for(1, 50), Some((1, 10)), "older than all that is left");
+        let end = |epoch, end_offset| Some(EpochEnd { epoch, end_offset });
+        assert_eq!(epochs.end_offset_for(7, 50), end(7, 50), "the newest ends at the log's end");
+        assert_eq!(epochs.end_offset_for(4, 50), end(4, 35));
+        assert_eq!(epochs.end_offset_for(6, 50), end(4, 35), "5 and 6 wrote nothing here");
+        assert_eq!(epochs.end_offset_for(1, 50), end(1, 10), "older than all that is left");
         assert_eq!(epochs.end_offset_for(8, 50), None);
         assert_eq!(epochs.end_offset_for(-1, 50), None);
         assert_eq!(LeaderEpochs::default().end_offset_for(0, 50), None);

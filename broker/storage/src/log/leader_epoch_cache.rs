@@ -9,7 +9,7 @@ use parking_lot::RwLock;
 use crate::disk::files::{FileSystem, Syncing};
 use crate::error::StorageError;
 use crate::formats::checkpoints::write_epochs;
-use crate::formats::leader_epochs::LeaderEpochs;
+use crate::formats::leader_epochs::{EpochEnd, LeaderEpochs};
 
 #[derive(Debug)]
 pub(crate) struct LeaderEpochCache {
@@ -41,7 +41,7 @@ impl LeaderEpochCache {
         &self,
         leader_epoch: i32,
         log_end_offset: i64,
-    ) -> Option<(i32, i64)> {
+    ) -> Option<EpochEnd> {
         self.epochs.read().end_offset_for(leader_epoch, log_end_offset)
     }
 

@@ -83,13 +83,12 @@ impl Log {
                 false => self.truncate_to(from.end),
             };
         };
-        let (epoch, end_offset) = source.end_offset_for_leader_epoch(latest);
-        let end_offset = match epoch {
-            // The source does not know the epoch, so no record is known to be common.
-            ..0 => from.start,
-            _ if epoch == latest => end_offset,
-            _ => self.end_offset_for_leader_epoch(epoch).1.min(end_offset),
-        };
+        let common = source.end_offset_for_leader_epoch(latest).and_then(|theirs| {
+            let ours = self.end_offset_for_leader_epoch(theirs.epoch)?;
+            Some(ours.end_offset.min(theirs.end_offset))
+        });
+        // If the source does not know the epoch, no record is known to be common.
+        let end_offset = common.unwrap_or(from.start);
         if end_offset < self.log_end_offset() { self.truncate_to(end_offset) } else { Ok(()) }
     }
 }

@@ -12,6 +12,7 @@ use crate::cleaner::CleanerConfig;
 use crate::cleaner::pass;
 use crate::cleaner::pass::{CleanError, view};
 use crate::cleaner::selection::cleanable;
+use crate::formats::leader_epochs::EpochEnd;
 use crate::log_manager::{LogManager, LogManagerConfig};
 
 fn open(dirs: &[tempfile::TempDir; 2]) -> Arc<LogManager> {
@@ -131,7 +132,7 @@ fn a_new_replica_learns_where_an_epoch_began_whose_first_records_are_gone() {
     let other = Fixture::new(compacted());
     let replica = other.open();
     while replica.catch_up_with(&log, 1 << 20, NOW_MS).unwrap() > 0 {}
-    assert_eq!(replica.end_offset_for_leader_epoch(4), (4, 2));
+    assert_eq!(replica.end_offset_for_leader_epoch(4), Some(EpochEnd { epoch: 4, end_offset: 2 }));
 }
 
 #[test]

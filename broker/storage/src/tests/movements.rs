@@ -3,6 +3,7 @@
 use ottla_common::types::{BrokerId, TopicId};
 
 use super::*;
+use crate::formats::leader_epochs::EpochEnd;
 use crate::log::tier::RetentionLimits;
 use crate::log_manager::{LogManager, LogManagerConfig};
 
@@ -164,7 +165,7 @@ fn a_moved_log_knows_where_an_epoch_began_whose_first_records_are_gone() {
     moved.log().append_as_follower(records(options, 1, NOW_MS, 5), NOW_MS).unwrap();
     moved.copy_all();
     let log = moved.manager.replace_with_future(&moved.name, NOW_MS).unwrap();
-    assert_eq!(log.end_offset_for_leader_epoch(0), (0, 15));
+    assert_eq!(log.end_offset_for_leader_epoch(0), Some(EpochEnd { epoch: 0, end_offset: 15 }));
 }
 
 #[test]

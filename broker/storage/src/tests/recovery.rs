@@ -5,6 +5,7 @@ use ottla_protocol::records::EndTransactionMarker;
 
 use super::*;
 use crate::formats::checkpoints::{LEADER_EPOCH_FILE, PARTITION_METADATA_FILE, write_topic_id};
+use crate::formats::leader_epochs::EpochEnd;
 
 /// Twenty batches of two records from one producer, in segments of three batches.
 pub(super) fn filled(fixture: &Fixture) -> usize {
@@ -240,7 +241,11 @@ fn side_files_are_rebuilt_when_they_are_missing_or_damaged() {
             let log = fixture.open_clean();
             assert_eq!(offsets_of(&log), (0..40).collect::<Vec<_>>(), "{name} {damage}");
             assert_eq!(log.active_producers()[0].last_sequence, 39, "{name} {damage}");
-            assert_eq!(log.end_offset_for_leader_epoch(1), (1, 28), "{name} {damage}");
+            assert_eq!(
+                log.end_offset_for_leader_epoch(1),
+                Some(EpochEnd { epoch: 1, end_offset: 28 }),
+                "{name} {damage}"
+            );
             log.close().unwrap();
             drop(log);
             if name != "00000000000000000036.snapshot" {

@@ -6,6 +6,7 @@ use ottla_protocol::records::EndTransactionMarker;
 
 use super::*;
 use crate::error::ProducerError;
+use crate::formats::leader_epochs::EpochEnd;
 use crate::log::AbortedTransaction;
 use crate::log_config::TargetCompression;
 
@@ -29,8 +30,8 @@ fn offsets_are_given_in_order_and_survive_a_clean_stop() {
     let epochs: Vec<_> =
         read_all(&log, 0).iter().map(|batch| batch.header.partition_leader_epoch).collect();
     assert_eq!(epochs, [0, 5]);
-    assert_eq!(log.end_offset_for_leader_epoch(0), (0, 3));
-    assert_eq!(log.end_offset_for_leader_epoch(5), (5, 5));
+    assert_eq!(log.end_offset_for_leader_epoch(0), Some(EpochEnd { epoch: 0, end_offset: 3 }));
+    assert_eq!(log.end_offset_for_leader_epoch(5), Some(EpochEnd { epoch: 5, end_offset: 5 }));
     assert_eq!(append(&log, plain(1, NOW_MS)).unwrap().first_offset, 5);
 }
 
@@ -160,7 +161,7 @@ fn a_follower_takes_its_leaders_bytes_gaps_and_epochs_as_they_are() {
     let info = to.append_as_follower(cut_off, NOW_MS).unwrap();
     assert_eq!((info.first_offset, info.last_offset), (0, 5));
     assert_eq!(read_all(&to, 0), all);
-    assert_eq!(to.end_offset_for_leader_epoch(1), (1, 3));
+    assert_eq!(to.end_offset_for_leader_epoch(1), Some(EpochEnd { epoch: 1, end_offset: 3 }));
     assert_eq!(to.active_producers(), from.active_producers());
 
     let again = to.append_as_follower(Bytes::from(bytes), NOW_MS);
@@ -248,7 +249,7 @@ fn truncation_takes_records_epochs_and_producers_back() {
     drop(log);
     let log = fixture.open();
     assert_eq!(offsets_of(&log), [0, 1, 2, 3]);
-    assert_eq!(log.end_offset_for_leader_epoch(3), (1, 2));
+    assert_eq!(log.end_offset_for_leader_epoch(3), Some(EpochEnd { epoch: 1, end_offset: 2 }));
     log.truncate_fully_and_start_at(1000).unwrap();
     assert_eq!((log.local_start_offset(), log.log_end_offset()), (1000, 1000));
     assert_eq!(log.latest_leader_epoch(), None);
@@ -330,7 +331,7 @@ fn deleted_records_stay_deleted() {
     assert_eq!(log.advance_log_start_offset(5).unwrap(), None);
     assert_eq!(log.advance_log_start_offset(3).unwrap(), Some(3));
     assert_eq!(log.advance_log_start_offset(1).unwrap(), Some(3));
-    assert_eq!(log.end_offset_for_leader_epoch(2), (2, 3));
+    assert_eq!(log.end_offset_for_leader_epoch(2), Some(EpochEnd { epoch: 2, end_offset: 3 }));
     assert_eq!(read_all(&log, 3).len(), 1, "the batch is returned whole");
     drop(log);
     let text =

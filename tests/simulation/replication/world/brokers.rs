@@ -70,7 +70,7 @@ impl ReplicationWorld {
                     .tree
                     .registrations
                     .get(leader)
-                    .is_some_and(|(broker_epoch, _)| *broker_epoch <= elected_at)
+                    .is_some_and(|(broker_epoch, _)| broker_epoch.began_by(Zxid(elected_at)))
         };
         if state.leader.is_some_and(|leader| !leads(&leader)) {
             (state.leader, state.leader_epoch) = (None, state.leader_epoch + 1);
@@ -125,7 +125,7 @@ impl ReplicationWorld {
         // The broker epoch of this process. An older registration belongs to the previous one.
         let own = broker.image.brokers.get(&broker.id).map(|own| own.broker_epoch);
         let own =
-            own.filter(|own| *own > born_at || self.bug == Some(ReplicationBug::MissedBounce));
+            own.filter(|own| own.0 > born_at || self.bug == Some(ReplicationBug::MissedBounce));
         // An image from before its election as the controller does not end that role.
         let has_ended = |(_, since): &mut (i32, i64)| {
             broker.image.zxid.0 >= *since && broker.image.controller != Some(broker.id)
@@ -141,50 +141,47 @@ impl ReplicationWorld {
             }
             return Ok(());
         }
-        let known = match &broker.role {
-            Role::Leader { leadership, .. } => leadership.leader_epoch(),
-            Role::Follower { epoch, .. } => *epoch,
+        let current = match &broker.role {
+            Role::Leader { since, broker_epoch, leadership } => CurrentRole::Leader {
+                leader_epoch: leadership.leader_epoch(),
+                since_epoch: *since,
+                broker_epoch: *broker_epoch,
+            },
+            Role::Follower { epoch, .. } => CurrentRole::Follower { leader_epoch: *epoch },
         };
-        if state.leader_epoch < known {
-            return Ok(());
+        let mut next = next_role(current, &state, broker.id, own);
+        let is_fenced = state.leader == Some(broker.id) && matches!(next, NextRole::Follow { .. });
+        if is_fenced && self.bug == Some(ReplicationBug::MissedBounce) {
+            let since_epoch = match current {
+                CurrentRole::Leader { since_epoch, .. } => since_epoch,
+                CurrentRole::Follower { .. } => state.leader_epoch,
+            };
+            next = NextRole::Lead { since_epoch, broker_epoch: own.unwrap_or(BrokerEpoch::NONE) };
         }
-        let is_named = state.leader == Some(broker.id);
-        let kept_broker_epoch = match &broker.role {
-            Role::Leader { broker_epoch, .. } if known == state.leader_epoch => Some(*broker_epoch),
-            _ => None,
-        };
-        // A state written before this registration names an earlier process or session as the
-        // leader.
-        let elected_broker_epoch = own.filter(|own| *own <= state.state_mzxid.0);
-        let broker_epoch = elected_broker_epoch.or(kept_broker_epoch);
-        let is_current_registration =
-            broker_epoch.is_some() || self.bug == Some(ReplicationBug::MissedBounce);
-        if !is_named || !is_current_registration {
-            let was_other = known != state.leader_epoch;
-            broker.waiting.clear();
-            broker.follow_as_mirror(was_other);
-            let leader = state.leader.filter(|_| !is_named);
-            broker.role = Role::Follower { epoch: state.leader_epoch, leader };
-            if was_other {
-                broker.fetch = None;
+        match next {
+            NextRole::Unchanged => return Ok(()),
+            NextRole::Follow { leader } => {
+                let was_other = current.leader_epoch() != state.leader_epoch;
+                broker.waiting.clear();
+                broker.follow_as_mirror(was_other);
+                broker.role = Role::Follower { epoch: state.leader_epoch, leader };
+                if was_other {
+                    broker.fetch = None;
+                }
+                if truncates && was_other {
+                    let high_watermark = broker.log.high_watermark as i64;
+                    broker.log.truncate(high_watermark);
+                }
+                return Ok(());
             }
-            if truncates && was_other {
-                let high_watermark = broker.log.high_watermark as i64;
-                broker.log.truncate(high_watermark);
-            }
-            return Ok(());
-        }
-        let new_broker_epoch = broker_epoch.or(own).unwrap_or(-1);
-        match &mut broker.role {
-            Role::Leader { leadership, broker_epoch, .. } if known == state.leader_epoch => {
-                *broker_epoch = new_broker_epoch;
+            NextRole::KeepLeading { broker_epoch: confirmed } => {
+                let Role::Leader { leadership, broker_epoch, .. } = &mut broker.role else {
+                    unreachable!("only a leader keeps leading")
+                };
+                *broker_epoch = confirmed;
                 leadership.update(&state);
             }
-            role => {
-                let since = match role {
-                    Role::Leader { since, .. } => *since,
-                    Role::Follower { .. } => state.leader_epoch,
-                };
+            NextRole::Lead { since_epoch: since, broker_epoch } => {
                 broker.begin_epoch(&state, since, mirror_bug);
                 let end = broker.log.end();
                 broker.waiting.retain(|(awaited, ..)| *awaited <= end);
@@ -194,7 +191,7 @@ impl ReplicationWorld {
                     high_watermark: broker.log.high_watermark as i64,
                 };
                 let leadership = Box::new(Leadership::begin(beginning, &state));
-                broker.role = Role::Leader { since, broker_epoch: new_broker_epoch, leadership };
+                broker.role = Role::Leader { since, broker_epoch, leadership };
                 let (id, epoch) = (broker.id, state.leader_epoch);
                 self.trace(|| format!("{id} leads in epoch {epoch} from {end}"));
                 let start = EpochStart { leader: id, at: self.now, from: end };
@@ -457,7 +454,7 @@ impl ReplicationWorld {
         &mut self,
         at: usize,
         request_epoch: i32,
-        diverging: DivergingEpoch,
+        diverging: EpochEnd,
     ) -> Result<(), BrokenInvariant> {
         let cuts_once = self.has_bug(ReplicationBug::TruncateOnce);
         let log = &mut self.brokers[at].log;

@@ -24,7 +24,7 @@ impl ReplicationWorld {
         let Role::Leader { leadership, .. } = &mut broker.role else { return Ok(()) };
         let (own_id, is_needed) = (broker.id, leadership.isr().len() < settings.min_insync);
         let disk = |id| image.disk_of(id, Uuid([1; 16]), 0);
-        let is_welcome = |id: BrokerId, epoch: i64| {
+        let is_welcome = |id: BrokerId, epoch: BrokerEpoch| {
             let known = image.brokers.get(&id).is_some_and(|other| other.broker_epoch == epoch);
             (known || has_bug) && disk(id).may_join(disk(own_id), is_needed)
         };
@@ -70,15 +70,15 @@ impl ReplicationWorld {
         &mut self,
         from: usize,
         process: u64,
-        broker_epoch: i64,
+        broker_epoch: BrokerEpoch,
         proposal: Box<Proposal>,
         heard: bool,
     ) {
         let id = self.brokers[from].id;
-        let is_registered = |id: &BrokerId, broker_epoch: i64| {
+        let is_registered = |id: &BrokerId, broker_epoch: BrokerEpoch| {
             self.tree.registrations.get(id).is_some_and(|(known, _)| *known == broker_epoch)
         };
-        let joins = |(id, broker_epoch): &(BrokerId, i64)| {
+        let joins = |(id, broker_epoch): &(BrokerId, BrokerEpoch)| {
             is_registered(id, *broker_epoch) || self.bug == Some(ReplicationBug::NoBrokerEpochCheck)
         };
         if !self.tree.has_majority {
@@ -228,7 +228,7 @@ impl ReplicationWorld {
         epoch: i32,
         state: PartitionState,
         version: i32,
-        leader_broker_epoch: Option<(BrokerId, i64)>,
+        leader_broker_epoch: Option<(BrokerId, BrokerEpoch)>,
     ) {
         let is_fresh = leader_broker_epoch.is_none_or(|(id, broker_epoch)| {
             self.tree.registrations.get(&id).is_some_and(|(known, _)| *known == broker_epoch)
@@ -260,7 +260,7 @@ impl ReplicationWorld {
             *heard = now;
         } else {
             self.tree.zxid += 1;
-            let broker_epoch = self.tree.zxid;
+            let broker_epoch = BrokerEpoch(self.tree.zxid);
             self.tree.registrations.insert(id, (broker_epoch, now));
             self.tree.processes.insert(id, process);
             self.trace(|| format!("{id} is registered with epoch {broker_epoch}"));

@@ -51,7 +51,7 @@ pub(super) enum MirrorEvent {
         state: Option<PartitionState>,
         mirror: Box<MirroredTopic>,
         versions: (i32, i32),
-        leader: (BrokerId, i64),
+        leader: (BrokerId, BrokerEpoch),
     },
 }
 
@@ -147,12 +147,11 @@ impl MirrorRun {
         self.node.as_ref().is_some_and(|node| node.value.state.is_copying())
     }
 
-    fn source_end_of(&self, epoch: i32) -> DivergingEpoch {
+    fn source_end_of(&self, epoch: i32) -> EpochEnd {
         let mut epochs = self.source.epochs.clone();
         epochs.assign(self.source_epoch, self.source.end());
-        let (epoch, end_offset) =
-            epochs.end_offset_for(epoch, self.source.end()).unwrap_or((-1, -1));
-        DivergingEpoch { epoch, end_offset }
+        let unknown = EpochEnd { epoch: -1, end_offset: -1 };
+        epochs.end_offset_for(epoch, self.source.end()).unwrap_or(unknown)
     }
 }
 
@@ -167,7 +166,7 @@ impl Broker {
     }
 
     /// Where an epoch ends, as this leader tells its followers.
-    pub(super) fn end_for_follower(&self, epoch: i32, bug: Option<MirrorBug>) -> (i32, i64) {
+    pub(super) fn end_for_follower(&self, epoch: i32, bug: Option<MirrorBug>) -> Option<EpochEnd> {
         let log = &self.log;
         if !self.is_copy() || bug == Some(MirrorBug::IgnoreLaterEpoch) {
             return log.end_of(epoch);
@@ -341,6 +340,7 @@ impl ReplicationWorld {
 fn raised_state(image: &MetadataImage, epoch: i32, cuts: bool) -> Option<PartitionState> {
     let partition = image.topic("t")?.partition(0)?;
     let leader = partition.leader.and_then(|id| image.brokers.get(&id));
-    let is_settled = leader.is_some_and(|leader| leader.broker_epoch <= partition.state_mzxid.0);
+    let is_settled =
+        leader.is_some_and(|leader| leader.broker_epoch.began_by(partition.state_mzxid));
     Some(rules::raised_state(partition, epoch, is_settled, cuts))
 }

@@ -17,6 +17,7 @@ use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::fetch::response::PartitionData;
 use ottla_protocol::wire::Records;
 use ottla_storage::error::AppendError;
+use ottla_storage::formats::leader_epochs::EpochEnd;
 use tokio::time::Instant;
 use tracing::info;
 
@@ -25,7 +26,7 @@ use crate::mirror::copying::findings::Finding;
 use crate::mirror::link::LocalBroker;
 use crate::mirror::progress::Progress;
 use crate::mirror::rules;
-use crate::replication::divergence::{DivergingEpoch, LogEnd};
+use crate::replication::divergence::LogEnd;
 use crate::replication::partition::Partition;
 use crate::replication::partition::mirroring::{CopyError, Cut};
 
@@ -162,7 +163,7 @@ impl PartitionCopy {
     }
 
     /// Takes the source's answer to [`PartitionCopy::epoch_query`].
-    pub(super) fn check(&mut self, epoch: i32, answer: DivergingEpoch) -> Result<(), CopyFailure> {
+    pub(super) fn check(&mut self, epoch: i32, answer: EpochEnd) -> Result<(), CopyFailure> {
         let Assigned { partition, source_epoch, source_id, .. } = &self.assigned;
         let end = LogEnd { offset: self.asked_at, epoch };
         // The source's leader has confirmed an epoch that is older than the copy's records. With

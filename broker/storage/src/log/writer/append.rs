@@ -154,7 +154,7 @@ impl LogWriter {
     pub(crate) fn gaps_before_offset(&self, config: &LogConfig) -> Option<i64> {
         let last_epoch = config.sequence_gaps_before_epoch?.saturating_sub(1);
         let offsets = self.offsets.get();
-        let (_, offset) = self.epochs.end_offset_for(last_epoch, offsets.end)?;
+        let offset = self.epochs.end_offset_for(last_epoch, offsets.end)?.end_offset;
         (offset > offsets.start).then_some(offset)
     }
 
