@@ -327,7 +327,7 @@ fn gauges(pages: &BrokerPages) -> Vec<GaugeFigure> {
         let Some(isr) = partition.isr() else { continue };
         let name = partition.topic_partition();
         let placed = image.topic(&name.topic).and_then(|topic| topic.partition(name.partition));
-        let min_insync = partition.settings().min_insync;
+        let min_insync = partition.replica().settings().min_insync;
         leaders += 1;
         under_replicated += i32::from(placed.is_some_and(|p| isr.len() < p.replicas.len()));
         under_min_isr += i32::from(isr.len() < min_insync);
@@ -337,7 +337,7 @@ fn gauges(pages: &BrokerPages) -> Vec<GaugeFigure> {
     let offline = all.filter(|partition| partition.leader.is_none()).count();
     let dirs = parts.replicas.logs().dirs();
     let is_controller = image.controller == Some(parts.broker_id);
-    let size: u64 = held.iter().map(|partition| partition.figures().size_bytes()).sum();
+    let size: u64 = held.iter().map(|partition| partition.log().figures().size_bytes()).sum();
     let registered = pages.broker_epoch.borrow().is_some();
     vec![
         (
@@ -390,15 +390,15 @@ fn partitions(parts: &Parts) -> Vec<PartitionFigures> {
         .iter()
         .map(|partition| PartitionFigures {
             name: partition.topic_partition().clone(),
-            log_end_offset: partition.log_end_offset(),
-            log_start_offset: partition.log_start_offset(),
+            log_end_offset: partition.log().log_end_offset(),
+            log_start_offset: partition.log().log_start_offset(),
             last_stable_offset_lag: {
                 // Read before the high watermark: both may advance in between, and the lag must not
                 // be negative.
-                let last_stable_offset = partition.last_stable_offset();
+                let last_stable_offset = partition.log().last_stable_offset();
                 partition.high_watermark().saturating_sub(last_stable_offset)
             },
-            size_bytes: partition.figures().size_bytes(),
+            size_bytes: partition.log().figures().size_bytes(),
         })
         .collect();
     // Every scrape then omits the same partitions if there are too many.

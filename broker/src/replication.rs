@@ -41,13 +41,14 @@ pub(crate) mod outcome;
 mod ownership;
 pub mod partition;
 pub(crate) mod read_replica;
-pub(crate) mod remote;
 pub(crate) mod replica_manager;
 pub mod resignation;
 pub mod role;
 pub mod settings;
 pub(crate) mod throttle;
+pub mod unified_log;
 pub(crate) mod waiting;
+mod watchers;
 
 #[cfg(test)]
 mod tests;

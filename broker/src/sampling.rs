@@ -66,7 +66,7 @@ pub(crate) fn sample(history: &History, partition: &Partition) {
     let is_leader = partition.is_leader();
     let mut replica = history.replicas.entry(key_of(partition)).or_default();
     // Under the entry's lock, so that concurrent samples are in order.
-    let figures = partition.figures();
+    let figures = partition.log().figures();
     let (offsets, size_bytes) = (figures.offsets, figures.size_bytes());
     let now_ms = now_ms();
     replica.high_watermarks.note(now_ms, offsets.high_watermark);

@@ -191,16 +191,16 @@ impl Tiering {
 
     fn tiers(&self, partition: &Partition) -> TopicTiers {
         let of_replica = TopicTiers {
-            is_tiered: partition.tiering().is_enabled,
-            evicted_replicas: partition.has_remote_part().into(),
+            is_tiered: partition.log().tiering().is_enabled,
+            evicted_replicas: partition.log().has_remote_part().into(),
             ..TopicTiers::default()
         };
         if !partition.is_leader() {
             return of_replica;
         }
-        let (figures, pointer) = (partition.figures(), partition.pointer());
+        let (figures, pointer) = (partition.log().figures(), partition.log().pointer());
         let uploaded = pointer.as_ref().map_or(0, |pointer| pointer.end_offset);
-        let lag = partition.bytes_between(uploaded.max(figures.offsets.start), i64::MAX);
+        let lag = partition.log().bytes_between(uploaded.max(figures.offsets.start), i64::MAX);
         let uploads = self.service().is_some_and(|service| service.uploads(partition));
         TopicTiers {
             partitions: 1,
@@ -217,7 +217,7 @@ impl Tiering {
         if image.remote.owner.is_none() && image.remote.logs.is_empty() {
             return None;
         }
-        let evicted = self.replicas.all().into_iter().filter(|it| it.has_remote_part());
+        let evicted = self.replicas.all().into_iter().filter(|it| it.log().has_remote_part());
         match evicted.map(|partition| partition.topic_partition().clone()).min() {
             Some(name) => Some(format!(
                 "this broker has no bucket.url, so it cannot serve the records that {name} has \

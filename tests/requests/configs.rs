@@ -275,7 +275,8 @@ async fn a_throttled_follower_stays_behind_until_the_rate_is_raised() {
     request.topics.push(ReassignableTopic { name: "t".into(), partitions, ..Default::default() });
     leader.call(0, &request).await.unwrap();
     let replicas = &brokers.broker(2).parts().replicas;
-    let copied = |least| replicas.partition("t", 0).ok().filter(|it| it.log_end_offset() >= least);
+    let copied =
+        |least| replicas.partition("t", 0).ok().filter(|it| it.log().log_end_offset() >= least);
     eventually(async || copied(1)).await;
     let all = tokio::time::timeout(Duration::from_secs(1), eventually(async || copied(20)));
     assert!(all.await.is_err(), "at this rate, the rest takes days");

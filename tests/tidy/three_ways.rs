@@ -34,10 +34,10 @@ const RESERVED: [Reserved; 5] = [
             "broker/src/handlers/describe_log_dirs.rs",
             "broker/src/search.rs",
         ],
-        advice: "the log is private to replication: use Partition::read or Partition::figures",
+        advice: "the log is private to replication: use Partition::read or UnifiedLog::figures",
     },
     Reserved {
-        patterns: &["pubfnlog(", "pub(crate)fnlog("],
+        patterns: &["pubfnlocal(", "pub(crate)fnlocal("],
         within: &["broker/src/replication"],
         except: &[],
         advice: "the log is private to replication",

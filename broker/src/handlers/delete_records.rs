@@ -67,7 +67,9 @@ pub(crate) async fn handle(
     }
     // Only now, so that one write serves all partitions of a log directory.
     let write = |deleted: Result<(Arc<Partition>, i64), ErrorCode>| {
-        deleted.and_then(|(partition, start)| partition.write_start().map(|()| (partition, start)))
+        deleted.and_then(|(partition, start)| {
+            partition.log().write_start().map(|()| (partition, start))
+        })
     };
     let deleted: Vec<_> = tasks::block_in_place(|| deleted.into_iter().map(write).collect());
     for (partition, start) in deleted.iter().flatten() {
@@ -112,7 +114,7 @@ impl Deletion {
     fn new_start(&self) -> Option<(TopicPartition, i64)> {
         let Self { partition, offset, .. } = self;
         let start = if *offset == ALL_COMMITTED { partition.high_watermark() } else { *offset };
-        let is_inside = (1..=partition.figures().offsets.end).contains(&start);
+        let is_inside = (1..=partition.log().figures().offsets.end).contains(&start);
         is_inside.then(|| (partition.topic_partition().clone(), start))
     }
 
@@ -171,6 +173,6 @@ fn check_topic(context: &Context, name: &str) -> Result<(), ErrorCode> {
 
 /// Whether the partition's records are never deleted by age or size.
 fn is_only_compacted(partition: &Partition) -> bool {
-    let config = partition.log_config();
+    let config = partition.log().config();
     config.cleanup_compact && !config.cleanup_delete
 }

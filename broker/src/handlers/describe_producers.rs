@@ -59,7 +59,7 @@ fn producers(context: &Context, topic: &str, index: i32) -> Result<Vec<ProducerS
         return Err(Refused { code, message: Some(UNKNOWN_TOPIC) });
     }
     let partition = context.parts.replicas.partition(topic, index)?;
-    let producers = partition.active_producers().into_iter().map(|producer| ProducerState {
+    let producers = partition.log().active_producers().into_iter().map(|producer| ProducerState {
         producer_id: producer.producer_id,
         producer_epoch: i32::from(producer.producer_epoch),
         last_sequence: producer.last_sequence,

@@ -86,12 +86,14 @@ fn remote_lookups(
                 context.parts.replicas.partition(&topic.name, asked.partition_index),
                 asked.timestamp,
             );
-            if found.is_ok_and(|it| (is_debugging || it.is_leader()) && it.has_remote_part())
+            if found.is_ok_and(|it| (is_debugging || it.is_leader()) && it.log().has_remote_part())
                 && let Ok(partition) = find_partition(context, &topic.name, asked)
             {
                 lookups.push(Box::pin(async move {
-                    let prepared =
-                        tokio::time::timeout_at(deadline, partition.prepare_lookup(timestamp));
+                    let prepared = tokio::time::timeout_at(
+                        deadline,
+                        partition.remote_part().prepare_lookup(timestamp),
+                    );
                     let error = prepared.await.unwrap_or(Err(ErrorCode::RequestTimedOut)).err()?;
                     Some((partition.topic_partition().clone(), error))
                 }) as _);

@@ -43,8 +43,8 @@ pub(crate) fn load<M: StateMachine>(
     read_size: usize,
     is_wanted: impl Fn() -> bool,
 ) -> Result<Loaded, LoadError> {
-    let mut offset = partition.log_start_offset();
-    let end_offset = partition.log_end_offset();
+    let mut offset = partition.log().log_start_offset();
+    let end_offset = partition.log().log_end_offset();
     let mut records = 0;
     while offset < end_offset {
         if !is_wanted() {

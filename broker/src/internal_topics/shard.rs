@@ -307,7 +307,7 @@ impl<M: StateMachine> Active<M> {
             return Err(reply_error(ErrorCode::MessageTooLarge));
         }
         let partition = &shard.partition;
-        let size_max = partition.log_config().max_message_bytes;
+        let size_max = partition.log().config().max_message_bytes;
         let size_max = usize::try_from(size_max).unwrap_or(usize::MAX);
         let timestamp_ms = context.now.wall_time_ms;
         let producer = transaction.map(|transaction| transaction.producer);

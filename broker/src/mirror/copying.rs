@@ -180,7 +180,7 @@ impl Planner {
             let began_empty = mirror.began_empty.contains(&name.partition);
             let follows =
                 progress.has_followed() || progress.source().is_some_and(|it| it.end == 0);
-            if !began_empty && follows && partition.log_end_offset() == 0 {
+            if !began_empty && follows && partition.log().log_end_offset() == 0 {
                 find(Finding::BeganEmpty);
             }
             let is_outdated = mirror.outdated_at_ms.is_some_and(|at_ms| at_ms <= now_ms);

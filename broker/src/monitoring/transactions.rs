@@ -15,7 +15,7 @@ pub(crate) fn gauges(parts: &Parts) -> Vec<GaugeFigure> {
     let max_age_ms = i64::from(parts.config.transactions.max_timeout_ms).saturating_add(GRACE_MS);
     let (mut open, mut late, mut producers) = (0, 0, 0);
     for partition in parts.replicas.all().iter().filter(|partition| partition.is_leader()) {
-        let figures = partition.producer_figures(now_ms, max_age_ms);
+        let figures = partition.log().producer_figures(now_ms, max_age_ms);
         open += figures.open_transactions;
         late += usize::from(figures.has_late_transaction);
         producers += figures.producers;

@@ -41,7 +41,7 @@ pub(super) fn faults(parts: &Parts) -> Vec<String> {
             let name = || format!("{}-{number}", topic.name);
             let lacks_replicas = || {
                 let held = parts.replicas.partition(&topic.name, number);
-                held.is_ok_and(|held| state.isr.len() < held.settings().min_insync)
+                held.is_ok_and(|held| state.isr.len() < held.replica().settings().min_insync)
             };
             match state.leader {
                 None => offline.push(name()),

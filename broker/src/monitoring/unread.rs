@@ -20,7 +20,7 @@ const REGION_BYTES: usize = 1 << 20;
 pub(super) fn unread_records(partition: &Arc<Partition>, offset: i64) -> i64 {
     let high_watermark = partition.high_watermark();
     let mut count =
-        Count { position: offset.max(partition.log_start_offset()), ..Count::default() };
+        Count { position: offset.max(partition.log().log_start_offset()), ..Count::default() };
     while count.position < high_watermark && count.advance(partition).is_some() {}
     count.records + high_watermark.saturating_sub(count.position).max(0)
 }

@@ -17,7 +17,7 @@ use super::fetch_fields::{add_cleaned_offset, forget, set_flushed_offset};
 use super::follower_session::Key;
 use super::leadership::succession::Successor;
 use super::partition::Partition;
-use super::partition::following::FollowPosition;
+use super::partition::replica::FollowPosition;
 
 /// The first pause after an error; it doubles up to `replica.fetch.backoff.ms`. Short, because the
 /// most common error is that a new leader does not know of its election yet.
@@ -117,7 +117,7 @@ impl Assignments {
             self.forgotten.insert(key, Some(elected));
         }
         // Removes the flush callback that the fetcher has set.
-        left.partition.on_flushed(None);
+        left.partition.watchers().on_flushed(None);
         true
     }
 
@@ -223,7 +223,7 @@ impl Assignments {
         let is_held = move |key: &&Key| {
             self.followed.get(key).is_some_and(|followed| {
                 // The topic's config may have changed since.
-                followed.partition.is_throttled_as_follower()
+                followed.partition.replica().is_throttled_as_follower()
                     && followed.retry_at.is_none_or(|at| at <= now)
             })
         };
@@ -307,7 +307,7 @@ impl Assignments {
 
 impl Followed {
     fn state(&self) -> FetchState {
-        let position = self.partition.follow_position();
+        let position = self.partition.replica().follow_position();
         FetchState { leader_epoch: self.leader_epoch, position }
     }
 

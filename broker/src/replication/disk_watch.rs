@@ -124,7 +124,9 @@ impl DiskWatch {
             return None;
         }
         let mut listed: BTreeMap<TopicId, BTreeSet<i32>> = BTreeMap::new();
-        for partition in all.iter().filter(|partition| Arc::ptr_eq(partition.log().dir(), dir)) {
+        for partition in
+            all.iter().filter(|partition| Arc::ptr_eq(partition.log().local().dir(), dir))
+        {
             let number = partition.topic_partition().partition;
             listed.entry(partition.topic_id()).or_default().insert(number);
         }

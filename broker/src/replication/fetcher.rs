@@ -137,7 +137,7 @@ impl Fetcher {
         }
         // The leader may need this replica's flushed offset to commit, so each flush is reported.
         let (fetcher, flushed) = (Arc::downgrade(self), key);
-        partition.on_flushed(Some(Arc::new(move || {
+        partition.watchers().on_flushed(Some(Arc::new(move || {
             if let Some(fetcher) = fetcher.upgrade() {
                 fetcher.assignments.lock().touch(flushed);
                 fetcher.news.notify_one();
@@ -329,17 +329,17 @@ impl Fetcher {
                 let key = (topic.topic_id, data.partition_index);
                 let followed = self.assignments.lock().answered(key, number);
                 let Some((partition, leader_epoch)) = followed else { continue };
-                let is_stalled = partition.is_stalled();
+                let is_stalled = partition.log().is_stalled();
                 // Anything but an append may need a sync, which would hold up all partitions.
                 let only_appends = data.error_code == 0 && data.diverging_epoch.epoch < 0;
-                if is_stalled && !(only_appends && partition.follows_in_memory()) {
+                if is_stalled && !(only_appends && partition.replica().follows_in_memory()) {
                     let backoff = self.fetching.rules.backoff;
                     self.assignments.lock().failed(key, backoff, Instant::now());
                     continue;
                 }
                 let log_start_offset = if only_appends { data.log_start_offset } else { 0 };
                 self.take_partition(&partition, leader_epoch, data);
-                if partition.lacks_start(log_start_offset) {
+                if partition.log().lacks_start(log_start_offset) {
                     let trimmed = Trimmed { partition, leader_epoch, log_start_offset };
                     self.trimmed.lock().insert(key, trimmed);
                     self.has_trimmed.notify_one();
@@ -383,7 +383,9 @@ impl Fetcher {
             assignments.succeeded(key);
             // A replica that has reached the high watermark counts as in sync, and is not
             // throttled.
-            if partition.is_throttled_as_follower() && partition.log_end_offset() < high_watermark {
+            if partition.replica().is_throttled_as_follower()
+                && partition.log().log_end_offset() < high_watermark
+            {
                 let wait = self.fetching.throttles.follower.count(size);
                 assignments.pause(key, wait, Instant::now());
             }
@@ -450,7 +452,7 @@ fn take_data(partition: &Partition, leader_epoch: i32, data: PartitionData) -> R
         ErrorCode::None => {}
         ErrorCode::OffsetOutOfRange if data.log_start_offset >= 0 => {
             // Check the current log end: the records may have arrived since the request was sent.
-            if partition.log_end_offset() >= data.log_start_offset {
+            if partition.log().log_end_offset() >= data.log_start_offset {
                 return Err(Problem::Leader(ErrorCode::OffsetOutOfRange));
             }
             let start_over = || partition.start_over_at(leader_epoch, data.log_start_offset);

@@ -64,7 +64,7 @@ impl FetcherPool {
             return;
         };
         let name = partition.topic_partition();
-        let place = (leader, partition.log().dir().id(), self.number_of(name));
+        let place = (leader, partition.log().local().dir().id(), self.number_of(name));
         let mut state = self.state.lock();
         if let Some(before) = state.places.insert(name.clone(), place)
             && before != place

@@ -179,11 +179,11 @@ impl FollowerSession {
         drop(state);
         for (key, entry) in left {
             if let Ok(partition) = entry.partition {
-                partition.unwatch(self, key);
+                partition.watchers().unwatch(self, key);
             }
         }
         for (key, partition) in watched {
-            partition.watch_as_leader(self, key);
+            partition.watchers().watch_as_leader(self, key);
         }
         // Ends the wait of the previous fetch, which is overtaken now.
         self.changed.notify_one();

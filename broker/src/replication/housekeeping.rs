@@ -75,11 +75,11 @@ async fn maintain_logs(
             // Only leaders apply retention; followers delete what their leader has deleted.
             let all = replicas.all();
             all.iter().for_each(|partition| partition.take_retention_role());
-            let starts: Vec<i64> = all.iter().map(|it| it.log_start_offset()).collect();
+            let starts: Vec<i64> = all.iter().map(|it| it.log().log_start_offset()).collect();
             replicas.logs().housekeeping(wall_time_ms());
-            all.iter().zip(starts).for_each(|(it, before)| it.announce_start(before));
+            all.iter().zip(starts).for_each(|(it, before)| it.replica().announce_start(before));
             // Flushes records that no client waits for, so that the high watermark can pass them.
-            replicas.all().iter().for_each(|partition| partition.flush_tail());
+            replicas.all().iter().for_each(|partition| partition.replica().flush_tail());
             if is_checkpoint_due {
                 replicas.logs().write_checkpoints();
             }

@@ -136,7 +136,7 @@ impl LogAudit {
         let replica = self.inputs.replicas.partition(&topic.name, number).ok();
         let replica =
             replica.filter(|r| r.topic_id() == topic.id && state.state_mzxid != Zxid(0))?;
-        let log = replica.log();
+        let log = replica.log().local();
         let at_start =
             self.unconfirmed.get(&name).filter(|found| found.topic_id == topic.id).copied();
         let earlier = self.seen.topic_by_id(topic.id).and_then(|topic| topic.partition(number));
@@ -228,7 +228,7 @@ impl LogAudit {
         if replica.topic_id() != topic.id || replica.leader_epoch() != state.leader_epoch {
             return None;
         }
-        let log = replica.log();
+        let log = replica.log().local();
         let end = position_of(&log);
         let at_start = self.unconfirmed.get(name).filter(|found| found.topic_id == topic.id);
         Some(ReportedLog {

@@ -93,7 +93,7 @@ impl LogDirMoves {
                 Ok(MoveStep::Copied(copied)) => copied as u64,
                 Ok(MoveStep::Done | MoveStep::CalledOff) => continue,
                 // The broker is stopping, or the log was deleted.
-                Err(error) if partition.log().is_closed() => {
+                Err(error) if partition.log().local().is_closed() => {
                     warn!(partition = %name, %error, "moving to another directory was interrupted");
                     continue;
                 }

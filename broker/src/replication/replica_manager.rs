@@ -36,11 +36,11 @@ use super::leadership::succession::Successor;
 use super::log_dir_moves::{LogDirMoves, RateSource};
 use super::ownership::{Ownership, ownership};
 use super::partition::mirroring::Intake;
-use super::partition::stalls::is_stall;
 use super::partition::{Lease, Partition, PartitionParts, Shared};
-use super::remote::Remote;
 use super::settings::{PartitionSettings, log_config};
 use super::throttle::{self, Throttles};
+use super::unified_log::remote::Remote;
+use super::unified_log::stalls::is_stall;
 
 /// Computes a topic's effective configs from its overrides in an image.
 pub(crate) type TopicConfigSource = Arc<dyn Fn(&MetadataImage, &str) -> TopicConfig + Send + Sync>;
@@ -131,10 +131,10 @@ struct Configs<'a> {
 
 impl Configs<'_> {
     fn apply(self, partition: &Partition, replication_factor: usize) {
-        partition.log().set_config(self.log.clone());
-        partition.set_tiering(self.topic.tiering);
+        partition.log().local().set_config(self.log.clone());
+        partition.log().set_tiering(self.topic.tiering);
         partition.configure(PartitionSettings::of(self.topic, replication_factor));
-        partition.allow_loss(self.topic.unclean_leader_election_enable);
+        partition.replica().allow_loss(self.topic.unclean_leader_election_enable);
     }
 }
 
@@ -203,7 +203,7 @@ impl ReplicaManager {
                 if let Some(fetchers) = &self.fetchers {
                     fetchers.leave(&partition);
                 }
-                partition.disk_failed();
+                partition.watchers().disk_failed();
             }
         }
         self.failed.add(partitions);
@@ -217,7 +217,7 @@ impl ReplicaManager {
     /// [`ErrorCode::KafkaStorageError`] if its disk has failed.
     pub fn partition(&self, topic: &str, partition: i32) -> Result<Arc<Partition>, ErrorCode> {
         if let Some(found) = self.find(topic, partition) {
-            return match found.log().dir().offline_reason() {
+            return match found.log().local().dir().offline_reason() {
                 None => Ok(found),
                 Some(_) => Err(ErrorCode::KafkaStorageError),
             };
@@ -341,9 +341,9 @@ impl ReplicaManager {
     }
 
     fn apply_pointer(&self, image: &MetadataImage, partition: &Partition) {
-        self.remote.get().inspect(|remote| partition.attach_remote(remote));
+        self.remote.get().inspect(|remote| partition.remote_part().attach_remote(remote));
         let pointer = image.remote.log(partition.topic_id(), partition.topic_partition().partition);
-        pointer.inspect(|pointer| partition.set_pointer(pointer));
+        pointer.inspect(|pointer| partition.replica().set_pointer(pointer));
     }
 
     pub fn throttles(&self) -> &Throttles {
@@ -578,7 +578,7 @@ impl ReplicaManager {
         broker_epoch: Option<BrokerEpoch>,
         intake: Intake,
     ) -> bool {
-        let log = partition.log();
+        let log = partition.log().local();
         if log.latest_leader_epoch().is_some_and(|used| used > placed.leader_epoch) {
             // The state is older than the log. `log_audit` raises its leader epoch.
             return true;
@@ -588,14 +588,17 @@ impl ReplicaManager {
             && placed.leader.is_some()
             && !placed.isr.contains(&self.broker_id)
             && partition.leader_epoch() >= 0;
-        partition.note_damage(placed.leader_epoch);
         let missing = log.missing_offsets();
+        if !missing.is_empty() {
+            // Before a loss that is only suspected is forgotten.
+            partition.handover().note_damage(placed.leader_epoch);
+        }
         // An empty range at the end stands for a loss that was only suspected. No replica has more.
         let has_won_election = placed.leader == Some(self.broker_id)
             && (0..placed.leader_epoch).contains(&partition.leader_epoch())
             && missing.iter().all(|range| range.first >= log.log_end_offset());
         let needs_cut = (has_lost_election || has_won_election) && !missing.is_empty();
-        if needs_cut && partition.is_stalled() {
+        if needs_cut && partition.log().is_stalled() {
             self.deferred.lock().insert(partition.topic_partition().topic.clone());
             return false;
         }
@@ -616,11 +619,11 @@ impl ReplicaManager {
             self.candidates.add(partition);
         }
         if let Some(fetchers) = &self.fetchers
-            && partition.log().dir().offline_reason().is_none()
+            && partition.log().local().dir().offline_reason().is_none()
         {
             fetchers.assign(partition);
         }
-        if partition.has_deferred_leadership() {
+        if partition.handover().has_deferred_leadership() {
             self.deferred.lock().insert(partition.topic_partition().topic.clone());
             return false;
         }
@@ -707,6 +710,7 @@ impl ReplicaManager {
         let number = partition.topic_partition().partition;
         let is_named = |key| throttle::names(overrides.get(key), number, self.broker_id);
         partition
+            .replica()
             .throttle(is_named(throttle::LEADER_REPLICAS), is_named(throttle::FOLLOWER_REPLICAS));
     }
 

@@ -169,7 +169,7 @@ fn a_partition_hears_of_its_own_changes_and_of_its_topics() {
     replicas.apply(&image, &delta);
     let epochs = || [0, 1, 2].map(|n| replicas.partition("t", n).unwrap().leader_epoch());
     let min_insync =
-        || [0, 1, 2].map(|n| replicas.partition("t", n).unwrap().settings().min_insync);
+        || [0, 1, 2].map(|n| replicas.partition("t", n).unwrap().replica().settings().min_insync);
     assert_eq!((epochs(), min_insync()), ([0; 3], [1; 3]));
     Arc::make_mut(image.topics.get_mut("t").unwrap()).partitions[1].leader_epoch = 7;
     replicas.apply(&image, &delta);
@@ -234,13 +234,13 @@ async fn a_broker_cannot_go_on_without_any_directory() {
 fn a_follower_is_told_of_a_log_that_it_has_cut_since() {
     let folder = ottla_testing::folder();
     let partition = followed(&folder);
-    append_one(&partition.log());
+    append_one(&partition.log().local());
     // The log has only records of epoch 0; the answer was to a log with later epochs.
     let outdated = EpochEnd { epoch: 4, end_offset: 10 };
     partition.truncate_diverging(-1, outdated).unwrap();
-    assert_eq!(partition.log_end_offset(), 1);
+    assert_eq!(partition.log().log_end_offset(), 1);
     partition.truncate_diverging(-1, EpochEnd { epoch: 0, end_offset: 0 }).unwrap();
-    assert_eq!(partition.log_end_offset(), 0);
+    assert_eq!(partition.log().log_end_offset(), 0);
 }
 
 /// The image of a partition that broker 2 leads.
@@ -253,39 +253,39 @@ fn a_follower_keeps_committed_records_that_its_leader_lacks() {
     let folder = ottla_testing::folder();
     let partition = followed(&folder);
     for _ in 0..3 {
-        append_one(&partition.log());
+        append_one(&partition.log().local());
     }
-    partition.log().set_high_watermark(2);
+    partition.log().local().set_high_watermark(2);
     partition.apply(&led_elsewhere(4, None), None).unwrap();
     let cut =
         |epoch, end_offset| partition.truncate_diverging(epoch, EpochEnd { epoch: 0, end_offset });
     cut(4, 2).unwrap();
-    assert_eq!(partition.log_end_offset(), 2, "what was not committed may go");
+    assert_eq!(partition.log().log_end_offset(), 2, "what was not committed may go");
     let refused = cut(4, 1);
     let expected = FollowError::LacksCommitted { offset: 1, high_watermark: 2 };
     assert_eq!(refused.unwrap_err().to_string(), expected.to_string());
     assert!(partition.keeps_committed() && partition.follows().is_none());
-    assert_eq!(partition.log_end_offset(), 2);
+    assert_eq!(partition.log().log_end_offset(), 2);
 
     partition.apply(&led_elsewhere(5, None), None).unwrap();
     assert_eq!(partition.follows(), Some((BrokerId(2), 5)), "a new leader may have it");
     assert!(cut(5, 1).is_err());
-    partition.allow_loss(true);
+    partition.replica().allow_loss(true);
     assert_eq!(partition.follows(), Some((BrokerId(2), 5)), "an operator has decided");
     cut(5, 1).unwrap();
-    assert_eq!((partition.log_end_offset(), partition.high_watermark()), (1, 1));
+    assert_eq!((partition.log().log_end_offset(), partition.high_watermark()), (1, 1));
 }
 
 #[test]
 fn a_follower_gives_up_what_an_unclean_election_gave_up() {
     let folder = ottla_testing::folder();
     let partition = followed(&folder);
-    append_one(&partition.log());
-    partition.log().set_high_watermark(1);
+    append_one(&partition.log().local());
+    partition.log().local().set_high_watermark(1);
     // This replica was down during the unclean election, and another leader was elected since.
     partition.apply(&led_elsewhere(4, Some(2)), None).unwrap();
     partition.truncate_diverging(4, EpochEnd { epoch: 0, end_offset: 0 }).unwrap();
-    assert_eq!(partition.log_end_offset(), 0);
+    assert_eq!(partition.log().log_end_offset(), 0);
 }
 
 #[test]
@@ -305,7 +305,7 @@ fn a_log_without_a_topic_is_kept_unserved_until_the_topic_is_back() {
     let (image, delta) = image_of(&[("known", id), ("lost", id)]);
     replicas.apply(&image, &delta);
     assert_eq!(unknown(), 0);
-    assert!(Arc::ptr_eq(&replicas.partition("lost", 0).unwrap().log(), &lost));
+    assert!(Arc::ptr_eq(&replicas.partition("lost", 0).unwrap().log().local(), &lost));
     assert!(lost.config().cleanup_delete);
 }
 
@@ -398,12 +398,12 @@ async fn what_was_written_without_anybody_waiting_is_committed_when_somebody_ask
     let partition = followed(&folder);
     partition.apply(&led_here(), Some(BrokerEpoch(0))).unwrap();
     assert_eq!(partition.uncommitted_end(), None);
-    append_one(&partition.log());
+    append_one(&partition.log().local());
     assert_eq!(partition.high_watermark(), 0);
     assert_eq!(partition.uncommitted_end(), Some(LogEnd { offset: 1, epoch: 0 }));
     assert_eq!(partition.committed(1, 0, soon()).await, Ok(()));
-    append_one(&partition.log());
-    partition.flush_tail();
+    append_one(&partition.log().local());
+    partition.replica().flush_tail();
     assert_eq!(partition.committed(2, 0, soon()).await, Ok(()));
 }
 
@@ -425,8 +425,8 @@ async fn records_are_deleted_when_every_in_sync_replica_has_deleted_them() {
     let both = vec![BROKER, BrokerId(2)];
     let state = PartitionImage { replicas: both.clone(), isr: both, ..led_here() };
     partition.apply(&state, Some(BrokerEpoch(0))).unwrap();
-    append_one(&partition.log());
-    partition.log().flush().unwrap();
+    append_one(&partition.log().local());
+    partition.log().local().flush().unwrap();
     let follower_starts_at = |log_start_offset| {
         let position = FollowerPosition {
             cleaned_offset: 0,
@@ -441,7 +441,7 @@ async fn records_are_deleted_when_every_in_sync_replica_has_deleted_them() {
     };
     follower_starts_at(0);
     assert_eq!(partition.delete_records_before(-1), Ok(1));
-    partition.write_start().unwrap();
+    partition.log().write_start().unwrap();
     let deleted = partition.deleted_everywhere(1, Instant::now()).await;
     assert_eq!(deleted, Err(ErrorCode::RequestTimedOut));
     let (deleted, ()) =
@@ -467,7 +467,7 @@ fn who_believes_in_an_earlier_leader_epoch_is_not_served_by_a_follower() {
 fn what_is_throttled_waits_until_all_is_paid_for() {
     let folder = ottla_testing::folder();
     let partition = followed(&folder);
-    partition.throttle(false, true);
+    partition.replica().throttle(false, true);
     let (key, now) = ((partition.topic_id(), 0), tokio::time::Instant::now());
     let second = std::time::Duration::from_secs(1);
     let mut assignments = Assignments::default();
@@ -534,7 +534,7 @@ fn who_has_still_to_cut_its_log_is_not_told_what_is_committed() {
     let folder = ottla_testing::folder();
     let partition = followed(&folder);
     partition.apply(&led_here(), Some(BrokerEpoch(0))).unwrap();
-    append_one(&partition.log());
+    append_one(&partition.log().local());
     let key = (partition.topic_id(), 0);
     let told_at = |fetch_offset, last_fetched_epoch| {
         let session = FollowerSession::new(BrokerId(2), 7);
@@ -577,7 +577,7 @@ async fn a_backlog_leaves_its_pause_when_its_partition_can_no_longer_commit() {
 fn a_reader_hears_of_one_committed_record_among_others_that_are_not() {
     let folder = ottla_testing::folder();
     let partition = followed(&folder);
-    let log = partition.log();
+    let log = partition.log().local();
     (0..3).for_each(|_| append_one(&log));
     log.set_high_watermark(2);
     let reader = Reader::Consumer(Isolation::ReadUncommitted);
@@ -590,7 +590,7 @@ fn a_reader_hears_of_one_committed_record_among_others_that_are_not() {
 fn a_follower_deletes_only_what_its_leader_has_deleted() {
     let folder = ottla_testing::folder();
     let partition = followed(&folder);
-    let log = partition.log();
+    let log = partition.log().local();
     let one_batch = LogConfig { segment_bytes: 80, retention_ms: 10, ..LogConfig::default() };
     log.set_config(Arc::new(one_batch));
     (0..3).for_each(|_| append_one(&log));

@@ -140,7 +140,7 @@ impl Leader {
         if !request.batch.is_empty() {
             return self.append(&partition, request).await;
         }
-        let end_offset = partition.log_end_offset();
+        let end_offset = partition.log().log_end_offset();
         if offset > end_offset {
             return Err(ErrorCode::OffsetOutOfRange);
         }
@@ -148,7 +148,7 @@ impl Leader {
         // first call flushes what a client has written without waiting.
         let _ = partition.uncommitted_end();
         let _ = partition.committed(end_offset, epoch, Instant::now() + TAIL_TIMEOUT).await;
-        let offset = offset.max(partition.log_start_offset());
+        let offset = offset.max(partition.log().log_start_offset());
         let request =
             ReadRequest::new(Reader::Consumer(Isolation::ReadUncommitted), offset, READ_SIZE);
         let read = partition.read(request).await.map_err(|_| ErrorCode::KafkaStorageError)?;
@@ -172,7 +172,7 @@ impl Leader {
             if holder.is_some_and(|(holder, _)| Some(holder) != claimant) {
                 return Err(ErrorCode::ThrottlingQuotaExceeded);
             }
-            if partition.log_end_offset() != offset {
+            if partition.log().log_end_offset() != offset {
                 *claim = claimant.map(|claimant| (claimant, Instant::now()));
                 return Err(ErrorCode::OffsetOutOfRange);
             }

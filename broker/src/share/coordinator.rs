@@ -68,10 +68,11 @@ async fn prune(shards: &Shards, replicas: &ReplicaManager, number: i32) -> Resul
     let partition = replicas.partition(SHARE_GROUP_STATE, number)?;
     // A snapshot replaces older records only once it is committed.
     let needed_from = shards.read(number, StateShard::needed_from)?.wait().await?;
-    if needed_from <= partition.log_start_offset() {
+    if needed_from <= partition.log().log_start_offset() {
         return Ok(());
     }
-    let delete = move || partition.delete_records_before(needed_from).and(partition.write_start());
+    let delete =
+        move || partition.delete_records_before(needed_from).and(partition.log().write_start());
     tasks::spawn_blocking(delete).await.unwrap_or(Err(ErrorCode::KafkaStorageError))
 }
 

@@ -293,7 +293,7 @@ impl ShareLeader {
 
     /// Lets time pass for the records. Returns how long the task may sleep, at most `longest`.
     pub(super) fn advance(&self, longest: Duration) -> Duration {
-        let log_start_offset = self.partition.log_start_offset();
+        let log_start_offset = self.partition.log().log_start_offset();
         // The task ends when it has closed the share partition.
         let _ = self.update(|records, now| records.advance(now, log_start_offset));
         // The time is taken before the fetch is woken, so that nothing becomes due unnoticed.

@@ -31,7 +31,7 @@ pub(super) fn reader(is_read_committed: bool) -> Reader {
 
 impl RecordSource for LogSource<'_> {
     fn start_offset(&self) -> i64 {
-        self.partition.log_start_offset()
+        self.partition.log().log_start_offset()
     }
 
     fn end_offset(&self, is_read_committed: bool) -> i64 {

@@ -37,7 +37,7 @@ impl<'a> RetentionWarning<'a> {
     fn cause(&self) -> Option<String> {
         let waiting = self.leader.update(|records, _| records.waiting()).ok()???;
         let partition = &self.leader.partition;
-        let config = partition.log_config();
+        let config = partition.log().config();
         if !config.cleanup_delete {
             return None;
         }
@@ -46,7 +46,8 @@ impl<'a> RetentionWarning<'a> {
             return Some(format!("their delay exceeds retention.ms ({retention_ms}); raise that"));
         }
         let retention_bytes = u64::try_from(config.retention_bytes).ok()?;
-        let size = partition.bytes_between(waiting.first_offset, partition.log_end_offset());
+        let size =
+            partition.log().bytes_between(waiting.first_offset, partition.log().log_end_offset());
         (size >= retention_bytes / 100 * SIZE_PERCENT).then(|| {
             format!(
                 "the log from the first of them on has over {SIZE_PERCENT}% of retention.bytes \

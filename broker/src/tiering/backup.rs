@@ -89,7 +89,7 @@ impl<'a> Duty<'a> {
         if let Some(leader_epoch) = partition.leadership() {
             return Some(Self { partition, leader_epoch, high_watermark, has_resigned: false });
         }
-        let last = partition.resigned()?;
+        let last = partition.handover().resigned()?;
         let (leader_epoch, high_watermark) = (last.leader_epoch, last.high_watermark);
         let is_given_up = partition.local_log().unclean_epoch > leader_epoch;
         (!is_given_up).then_some(Self {
@@ -219,7 +219,7 @@ impl Backup {
         let mut all = service.replicas.all();
         all.retain(|partition| service.is_backed_up(partition));
         let led: Vec<_> = all.iter().filter_map(Duty::of).collect();
-        if led.iter().filter(|duty| duty.partition.flush_committed()).count() > 0 {
+        if led.iter().filter(|duty| duty.partition.log().tier().flush_committed()).count() > 0 {
             tokio::time::sleep(FLUSH_WAIT).await;
         }
         let (open, moved, sent) = Default::default();
@@ -229,13 +229,13 @@ impl Backup {
         let mut complete_at_ms = Some(now.monotonic_ms);
         for duty in &led {
             let Duty { partition, leader_epoch, high_watermark, has_resigned } = *duty;
-            let key = partition.key();
+            let key = partition.log().key();
             let first = Cursor { owner, leader_epoch, offset: 0, complete_at: None, mark: None };
             let known =
                 tails.cursors.get(&key).filter(|cursor| cursor.leader_epoch == leader_epoch);
             let mut cursor = known.copied().unwrap_or(first);
             if has_resigned && cursor.offset >= high_watermark {
-                partition.forget_resignation(leader_epoch);
+                partition.handover().forget_resignation(leader_epoch);
                 continue;
             }
             cursor.offset = add(&mut tails, duty, cursor, backlog_bytes_max).await;
@@ -254,8 +254,11 @@ impl Backup {
             complete_at_ms = complete_at_ms.min(cursor.complete_at.map(|at| at.monotonic_ms));
             if has_lease {
                 // A start that has moved beyond the bucket's end reaches the bucket later.
-                let end =
-                    if cursor.offset > partition.log_start_offset() { cursor.offset } else { 0 };
+                let end = if cursor.offset > partition.log().log_start_offset() {
+                    cursor.offset
+                } else {
+                    0
+                };
                 let entry = BackedUp(key.partition, leader_epoch, end);
                 backed_up.entry(key.topic_id).or_default().push(entry);
             }
@@ -288,7 +291,9 @@ async fn add(tails: &mut Tails<'_>, duty: &Duty<'_>, cursor: Cursor, backlog_max
     let (service, Duty { partition, leader_epoch, .. }) = (tails.service, *duty);
     let (pointers, retention) = (&service.pointers, RetentionLimits::default());
     let led = Led { partition, leader_epoch, pointers, retention, may_resign: duty.has_resigned };
-    let (Some(state), pointer) = (led.state(), partition.pointer()) else { return cursor.offset };
+    let (Some(state), pointer) = (led.state(), partition.log().pointer()) else {
+        return cursor.offset;
+    };
     // A log's start that has moved because segments were lost is no trim.
     let log_start_offset =
         rules::log_start(state.start, state.is_evicted, pointer.as_deref()).unwrap_or(0);
@@ -297,15 +302,17 @@ async fn add(tails: &mut Tails<'_>, duty: &Duty<'_>, cursor: Cursor, backlog_max
     if uploaded.as_ref().is_some_and(|pointer| pointer.leader_epoch < state.unclean_epoch) {
         return cursor.offset;
     }
-    let from =
-        cursor.offset.max(uploaded.map_or(0, |it| it.end_offset)).max(partition.log_start_offset());
+    let from = cursor
+        .offset
+        .max(uploaded.map_or(0, |it| it.end_offset))
+        .max(partition.log().log_start_offset());
     // Behind the cleaner, a piece might lack the tombstone for a value that the bucket has.
     let can_follow = service.uploads(partition)
-        && !partition.is_stalled()
+        && !partition.log().is_stalled()
         && from >= state.start.max(state.expired);
     let until =
         state.stable_end.min(if duty.has_resigned { duty.high_watermark } else { i64::MAX });
-    let PartitionKey { topic_id, partition: number } = partition.key();
+    let PartitionKey { topic_id, partition: number } = partition.log().key();
     let entry = TailEntry {
         topic_id,
         partition: number,
@@ -327,7 +334,7 @@ async fn add(tails: &mut Tails<'_>, duty: &Duty<'_>, cursor: Cursor, backlog_max
         return end_offset;
     }
     // A restore must not bring back what was trimmed since the last manifest.
-    if log_start_offset > partition.manifest_start() && service.uploads(partition) {
+    if log_start_offset > partition.remote_part().manifest_start() && service.uploads(partition) {
         tails.open.add(entry, Bytes::new());
     }
     from

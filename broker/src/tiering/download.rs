@@ -20,18 +20,19 @@ const SEGMENT_BYTES: u64 = 32 << 20;
 const SEGMENT_OFFSETS_MAX: i64 = 1 << 30;
 
 pub(super) fn is_wanted(partition: &Partition) -> bool {
-    partition.has_remote_part()
-        && !partition.tiering().is_enabled
+    partition.log().has_remote_part()
+        && !partition.log().tiering().is_enabled
         // Until the leader has noticed the change, the records may be about to be deleted.
-        && partition.pointer().is_some_and(|pointer| !pointer.is_tiered)
+        && partition.log().pointer().is_some_and(|pointer| !pointer.is_tiered)
 }
 
 /// Puts one segment before the log. Returns whether it has.
 pub(super) async fn step(partition: &Arc<Partition>) -> Result<bool, BucketError> {
-    if !is_wanted(partition) || partition.is_stalled() {
+    if !is_wanted(partition) || partition.log().is_stalled() {
         return Ok(false);
     }
-    let (manifest, figures) = (partition.manifest().await?, partition.figures());
+    let (manifest, figures) =
+        (partition.remote_part().manifest().await?, partition.log().figures());
     let (end_offset, mut bytes) = (figures.offsets.start, 0);
     let mut base_offset = end_offset;
     for extent in manifest.extents.iter().rev().filter(|extent| extent.base_offset < end_offset) {
@@ -44,7 +45,7 @@ pub(super) async fn step(partition: &Arc<Partition>) -> Result<bool, BucketError
         let dir = figures.dir.path().display();
         return Err(BucketError::Refused(format!("the disk of {dir} is nearly full: make room")));
     }
-    let start = partition.log_start_offset();
+    let start = partition.log().log_start_offset();
     let base_offset = base_offset.max(start).max(end_offset - SEGMENT_OFFSETS_MAX);
     if base_offset >= end_offset || manifest.end_offset < end_offset {
         return Err(BucketError::Outdated);
@@ -52,7 +53,7 @@ pub(super) async fn step(partition: &Arc<Partition>) -> Result<bool, BucketError
     let (mut content, mut headers, mut aborted) = (Vec::new(), Vec::new(), BTreeSet::new());
     let mut offset = base_offset;
     while offset < end_offset {
-        let chunk = partition.read_remote(RemoteRead::at(offset)).await?;
+        let chunk = partition.remote_part().read_remote(RemoteRead::at(offset)).await?;
         for batch in
             batches(chunk.batches).flatten().take_while(|it| it.header.base_offset < end_offset)
         {
@@ -72,7 +73,7 @@ pub(super) async fn step(partition: &Arc<Partition>) -> Result<bool, BucketError
     }
     let records = EarlierRecords { base_offset, end_offset, batches: content.into(), producers };
     let partition = partition.clone();
-    let prepended = tasks::spawn_blocking(move || partition.prepend(records)).await;
+    let prepended = tasks::spawn_blocking(move || partition.log().tier().prepend(records)).await;
     let prepended = prepended.map_err(|_| BucketError::Outdated)?;
     prepended.map_err(|error| BucketError::Unavailable(error.to_string()))
 }

@@ -39,14 +39,14 @@ pub(super) async fn watch_disks(service: Arc<Service>) {
 }
 
 fn lacks_room(service: &Service, partition: &Partition) -> bool {
-    let dir = partition.figures().dir;
+    let dir = partition.log().figures().dir;
     dir.space().is_short() || service.nearly_full.lock().iter().any(|path| path == dir.path())
 }
 
 pub(super) fn is_urgent(service: &Service, partition: &Partition) -> bool {
-    partition.tiering().is_enabled
+    partition.log().tiering().is_enabled
         && lacks_room(service, partition)
-        && partition.figures().size_bytes() >= URGENT_BYTES_MIN
+        && partition.log().figures().size_bytes() >= URGENT_BYTES_MIN
 }
 
 /// These hold with an empty `cleanup.policy` too, since an eviction deletes no record.
@@ -55,7 +55,7 @@ pub(super) fn local_limits(service: &Service, partition: &Partition) -> Retentio
         // Evicting early is better than refusing records.
         return RetentionLimits { max_age_ms: None, max_bytes: Some(0), is_local: true };
     }
-    let tiering = partition.tiering();
+    let tiering = partition.log().tiering();
     let limits = service.limits(tiering.local_retention_ms, tiering.local_retention_bytes);
     RetentionLimits { is_local: true, ..limits }
 }
@@ -65,31 +65,37 @@ pub(super) async fn evict(
     service: &Service,
     partition: &Arc<Partition>,
 ) -> Result<(), BucketError> {
-    let (limits, start) = (local_limits(service, partition), partition.figures().offsets.start);
-    let may_evict = partition.tiering().is_enabled
-        && !partition.log_config().cleanup_compact
+    let (limits, start) =
+        (local_limits(service, partition), partition.log().figures().offsets.start);
+    let may_evict = partition.log().tiering().is_enabled
+        && !partition.log().config().cleanup_compact
         && service.may_delete(partition)
         && service.ownership().is_some()
         && service.pointers.image.load().remote.brokers_without.is_empty();
-    let pointer = partition.pointer().filter(|it| it.is_tiered && it.end_offset > start);
+    let pointer = partition.log().pointer().filter(|it| it.is_tiered && it.end_offset > start);
     let Some(name) = pointer.filter(|_| may_evict).and_then(|it| it.manifest.clone()) else {
         return Ok(());
     };
-    if tasks::block_in_place(|| partition.start_within(limits)) <= start {
+    if tasks::block_in_place(|| partition.log().tier().start_within(limits)) <= start {
         return Ok(());
     }
-    let manifest = partition.manifest().await?;
-    let end = tasks::block_in_place(|| partition.evictable_end(&manifest, limits));
+    let manifest = partition.remote_part().manifest().await?;
+    let end = tasks::block_in_place(|| {
+        partition.log().tier().evictable_end(&manifest, &partition.local_log(), limits)
+    });
     if end <= start {
-        if is_urgent(service, partition) && partition.active_base_offset() <= start {
+        if is_urgent(service, partition) && partition.log().tier().active_base_offset() <= start {
             // While records arrive, the bucket never has all of the active segment.
-            tasks::block_in_place(|| partition.close_segment_of(URGENT_BYTES_MIN));
+            tasks::block_in_place(|| partition.log().tier().close_segment_of(URGENT_BYTES_MIN));
         }
         return Ok(());
     }
     check_present(&service.bucket, &name, &manifest, start..end).await?;
     let partition = partition.clone();
-    let evicted = tasks::spawn_blocking(move || partition.evict(&manifest, limits, end)).await;
+    let evicted = tasks::spawn_blocking(move || {
+        partition.log().tier().evict(&manifest, &partition.local_log(), limits, end)
+    })
+    .await;
     let evicted = evicted.map_err(|_| BucketError::Outdated)?;
     evicted.map(drop).map_err(|error| BucketError::Unavailable(error.to_string()))
 }

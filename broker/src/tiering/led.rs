@@ -40,26 +40,28 @@ impl LedLog for Led<'_> {
     }
 
     fn epochs(&self) -> Vec<EpochStart> {
-        self.partition.leader_epochs()
+        self.partition.log().tier().leader_epochs()
     }
 
     fn pointer(&self) -> Option<Arc<RemoteLog>> {
-        let key = self.partition.key();
+        let key = self.partition.log().key();
         self.pointers.image.load().remote.log(key.topic_id, key.partition).cloned()
     }
 
     fn bytes_from(&self, offset: i64) -> u64 {
-        let offsets = self.partition.figures().offsets;
+        let offsets = self.partition.log().figures().offsets;
         let offset = offset.max(offsets.start);
         match self.retention.max_bytes {
             // Retention must not count a whole segment of which the bucket has a part.
-            Some(_) => tasks::block_in_place(|| self.partition.local_bytes_from(offset)),
-            None => self.partition.bytes_between(offset, offsets.end),
+            Some(_) => {
+                tasks::block_in_place(|| self.partition.log().tier().local_bytes_from(offset))
+            }
+            None => self.partition.log().bytes_between(offset, offsets.end),
         }
     }
 
     fn retained_from(&self) -> i64 {
-        tasks::block_in_place(|| self.partition.start_within(self.retention))
+        tasks::block_in_place(|| self.partition.log().tier().start_within(self.retention))
     }
 
     fn read(&self, offset: i64, end_offset: i64, max_bytes: usize) -> Call<'_, Chunk> {

@@ -30,10 +30,10 @@ type Next<'a> = &'a (dyn Fn(Option<&Arc<RemoteLog>>) -> Option<RemoteLog> + Sync
 
 /// The checks that fail once the leadership has ended.
 fn fence(image: &MetadataImage, of: &Partition, epoch: i32) -> Result<Vec<Op>, BucketError> {
-    let key = of.key();
+    let key = of.log().key();
     let topic = image.topic_by_id(key.topic_id).ok_or(BucketError::Outdated)?;
     let state = topic.partition(key.partition).filter(|it| it.leader_epoch == epoch);
-    let is_elected = of.leadership().or_else(|| of.awaited_epoch()) == Some(epoch);
+    let is_elected = of.leadership().or_else(|| of.handover().awaited_epoch()) == Some(epoch);
     let state = state.filter(|_| is_elected).ok_or(BucketError::Outdated)?;
     let path = PartitionState::path(&topic.name, key.partition);
     let version = Some(state.state_version);
@@ -58,7 +58,7 @@ impl Pointers {
         leader_epoch: i32,
         next: Next<'_>,
     ) -> Result<(), BucketError> {
-        let (key, mut written) = (partition.key(), None);
+        let (key, mut written) = (partition.log().key(), None);
         for _ in 0..ATTEMPTS_MAX {
             let image = self.image.load();
             let node = image.remote.logs.get(&(key.topic_id, key.partition));
@@ -94,15 +94,15 @@ impl Pointers {
 
     /// Deletes the records before `offset` in both tiers. The next manifest follows.
     pub(super) async fn move_start(&self, of: &Partition, offset: i64) -> Result<(), BucketError> {
-        let is_inside = (of.log_start_offset() + 1..=of.high_watermark()).contains(&offset);
+        let is_inside = (of.log().log_start_offset() + 1..=of.high_watermark()).contains(&offset);
         // Behind a hole, the log's start does not tell a deletion from a loss.
-        let has_hole =
-            of.first_lost_offset(0).is_some() && self.image.load().remote.owner.is_some();
-        let needs_pointer = is_inside && (of.starts_in_bucket() || has_hole);
+        let has_hole = of.log().tier().first_lost_offset(0).is_some()
+            && self.image.load().remote.owner.is_some();
+        let needs_pointer = is_inside && (of.log().starts_in_bucket() || has_hole);
         let Some(leader_epoch) = of.leadership().filter(|_| needs_pointer) else {
             return Ok(());
         };
-        let (key, start_epoch) = (of.key(), of.epoch_at(offset).unwrap_or(-1));
+        let (key, start_epoch) = (of.log().key(), of.remote_part().epoch_at(offset).unwrap_or(-1));
         let moved = |known: Option<&Arc<RemoteLog>>| {
             let empty = || RemoteLog::empty(key.topic_id, key.partition);
             let known = known.map_or_else(empty, |known| RemoteLog::clone(known));

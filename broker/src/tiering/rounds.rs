@@ -68,12 +68,14 @@ pub(super) async fn run(service: Arc<Service>, background: Shutdown) {
         service.remote.set_timeout(Duration::from_millis(rates.list_offsets_timeout_ms));
         let mut known = std::mem::take(&mut jobs);
         for partition in service.replicas.all() {
-            let job = known.remove(&partition.key());
+            let job = known.remove(&partition.log().key());
             let job = job.filter(|job| Arc::ptr_eq(&job.partition, &partition));
-            jobs.insert(partition.key(), job.unwrap_or_else(|| Job::new(partition)));
+            jobs.insert(partition.log().key(), job.unwrap_or_else(|| Job::new(partition)));
         }
         for job in jobs.values() {
-            if let Some(offset) = job.partition.take_requested_start().max(job.given_up_until()) {
+            if let Some(offset) =
+                job.partition.log().tier().take_requested_start().max(job.given_up_until())
+            {
                 let (pointers, partition) = (service.pointers.clone(), job.partition.clone());
                 // Whoever has asked repeats the request.
                 let moving = async move { _ = pointers.move_start(&partition, offset).await };
@@ -92,21 +94,24 @@ pub(super) async fn run(service: Arc<Service>, background: Shutdown) {
 /// Applies to the logs what has become of their pointers.
 async fn settle_starts(service: &Service, mut all: Vec<Arc<Partition>>) {
     all.retain(|it| {
-        !it.is_stalled() && (it.has_become_whole() || (it.has_deleted_records() && it.is_leader()))
+        !it.log().is_stalled()
+            && (it.log().tier().has_become_whole()
+                || (it.log().tier().has_deleted_records() && it.is_leader()))
     });
     if all.is_empty() {
         return;
     }
     let logs = service.replicas.logs().clone();
     let settle = move || {
-        let (whole, others): (Vec<_>, Vec<_>) = all.iter().partition(|it| it.has_become_whole());
+        let (whole, others): (Vec<_>, Vec<_>) =
+            all.iter().partition(|it| it.log().tier().has_become_whole());
         if !whole.is_empty() {
             // An older inventory would make a restart take downloaded records for deleted ones.
             logs.checkpoint();
         }
         let marked = whole.into_iter().map(|it| (it, it.mark_whole()));
         for (partition, result) in
-            marked.chain(others.into_iter().map(|it| (it, it.drop_deleted_records())))
+            marked.chain(others.into_iter().map(|it| (it, it.log().tier().drop_deleted_records())))
         {
             if let Some(error) = result.err().filter(|error| !error.is_disk_full()) {
                 let partition = partition.topic_partition();
@@ -149,9 +154,10 @@ fn report(service: &Service, jobs: &HashMap<PartitionKey, Arc<Job>>) {
 
 /// Names a hole in a leader's log that the bucket does not have.
 fn hidden_records(partition: &Partition) -> Option<BucketError> {
-    let pointer = partition.pointer()?;
-    let offset = partition.first_lost_offset(pointer.start_offset)?;
-    let is_skipped = offset >= partition.figures().offsets.start || !partition.has_remote_part();
+    let pointer = partition.log().pointer()?;
+    let offset = partition.log().tier().first_lost_offset(pointer.start_offset)?;
+    let is_skipped =
+        offset >= partition.log().figures().offsets.start || !partition.log().has_remote_part();
     (is_skipped && offset < pointer.end_offset).then(|| {
         BucketError::Refused(format!(
             "the log has lost records at offset {offset}, and consumers skip them. \"ottla bucket \
@@ -169,11 +175,12 @@ impl Job {
     /// Where a partition starts whose evicted records were given up with a lost bucket.
     fn given_up_until(&self) -> Option<i64> {
         let partition = &self.partition;
-        let is_due = partition.pointer()?.is_given_up() && partition.has_remote_part();
+        let is_due = partition.log().pointer()?.is_given_up() && partition.log().has_remote_part();
         // Only once the leader has not found them: its bucket may not be the one that was meant.
         let has_sought =
             matches!(self.failures.lock()[Work::Uploads as usize], Some(BucketError::Refused(_)));
-        (is_due && has_sought && partition.is_leader()).then(|| partition.figures().offsets.start)
+        (is_due && has_sought && partition.is_leader())
+            .then(|| partition.log().figures().offsets.start)
     }
 
     fn note(&self, work: Work, result: Result<(), BucketError>) {
@@ -189,7 +196,7 @@ impl Job {
     ) {
         let Ok(mut archiving) = self.archiving.clone().try_lock_owned() else { return };
         let (partition, now_ms) = (&self.partition, monotonic_ms());
-        let (leadership, pointer) = (partition.leadership(), partition.pointer());
+        let (leadership, pointer) = (partition.leadership(), partition.log().pointer());
         let owner = service.ownership().map(|ownership| ownership.id);
         if archiving.led_in != leadership || archiving.owner != owner {
             *archiving = Archiving { led_in: leadership, owner, ..Archiving::default() };
@@ -199,22 +206,24 @@ impl Job {
         let has_failed = self.failures.lock()[Work::Uploads as usize].is_some();
         let is_due = now_ms >= archiving.due_at_ms
             || (!has_failed && eviction::is_urgent(service, partition));
-        let start = partition.log_start_offset();
+        let start = partition.log().log_start_offset();
         // A restore must bring back neither deleted records nor keys whose tombstones have gone.
         let cannot_wait = || {
             let uploaded = pointer.as_ref().map_or(0, |pointer| pointer.end_offset).max(start);
             let is_full =
-                partition.bytes_between(uploaded, i64::MAX) >= service.config.object_bytes;
-            let is_overtaken = partition.figures().offsets.cleaned > uploaded;
+                partition.log().bytes_between(uploaded, i64::MAX) >= service.config.object_bytes;
+            let is_overtaken = partition.log().figures().offsets.cleaned > uploaded;
             start > archiving.start || (service.uploads(partition) && (is_full || is_overtaken))
         };
         let leads = leadership.is_some()
-            && (service.uploads(partition) || pointer.is_some() || partition.starts_in_bucket());
+            && (service.uploads(partition)
+                || pointer.is_some()
+                || partition.log().starts_in_bucket());
         let has_work = match is_due {
-            true => leads || partition.tiering().is_enabled,
+            true => leads || partition.log().tiering().is_enabled,
             false => leads && cannot_wait(),
         };
-        if !has_work || partition.is_stalled() {
+        if !has_work || partition.log().is_stalled() {
             return;
         }
         archiving.start = start;
@@ -259,7 +268,7 @@ impl Job {
     ) -> Result<bool, BucketError> {
         let (partition, ownership) =
             (&self.partition, service.ownership().ok_or(BucketError::Outdated)?);
-        let (config, tiering) = (partition.log_config(), partition.tiering());
+        let (config, tiering) = (partition.log().config(), partition.log().tiering());
         let retention = match config.cleanup_delete {
             true => service.limits(config.retention_ms, config.retention_bytes),
             false => RetentionLimits::default(),
@@ -284,14 +293,14 @@ impl Job {
         };
         let mut awaited_offset = 0;
         if policy.uploads {
-            partition.flush_committed();
+            partition.log().tier().flush_committed();
         }
         if is_due && tiering.is_enabled {
             let expired = tasks::block_in_place(|| {
-                partition.start_within(eviction::local_limits(service, partition))
+                partition.log().tier().start_within(eviction::local_limits(service, partition))
             });
             let stable_end = led.state().map_or(0, |state| state.stable_end);
-            let ends = [expired, partition.active_base_offset()].into_iter();
+            let ends = [expired, partition.log().tier().active_base_offset()].into_iter();
             awaited_offset = ends.filter(|end| *end <= stable_end).max().unwrap_or(0);
         }
         let (wall_ms, owned_at_ms) = (wall_time_ms(), ownership.checked_at_ms);
@@ -305,10 +314,10 @@ impl Job {
         };
         let archiver = archiving.archiver.get_or_insert_with(|| {
             let (bucket, slots) = (service.bucket.clone(), service.upload_slots.clone());
-            Archiver::new(bucket, slots, partition.key(), fastrand::u64(..))
+            Archiver::new(bucket, slots, partition.log().key(), fastrand::u64(..))
         });
         // Otherwise a long upload of a busy compacted log would always have to begin again.
-        let hold = partition.hold_tombstones_for_upload();
+        let hold = partition.log().tier().hold_tombstones_for_upload();
         let has_more = archiver.round(&led, round).await?;
         drop(hold);
         self.note(
@@ -316,8 +325,12 @@ impl Job {
             archiver.loss(&led).or_else(|| hidden_records(partition)).map_or(Ok(()), Err),
         );
         let Some(committed) = archiver.committed() else { return Ok(has_more) };
-        partition.note_manifest(committed);
-        match partition.first_lost_offset(committed.manifest.end_offset).filter(|_| policy.uploads)
+        partition.remote_part().note_manifest(committed);
+        match partition
+            .log()
+            .tier()
+            .first_lost_offset(committed.manifest.end_offset)
+            .filter(|_| policy.uploads)
         {
             None => Ok(has_more),
             Some(offset) => Err(BucketError::Refused(format!(

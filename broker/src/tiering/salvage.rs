@@ -50,14 +50,15 @@ pub(super) async fn run(service: Arc<Service>) {
         let earlier = std::mem::take(&mut failing_since);
         let mut first = None;
         for ((partition, leader_epoch), error) in round(&service).await {
-            let since = earlier.get(&partition.key()).copied().unwrap_or(began);
+            let since = earlier.get(&partition.log().key()).copied().unwrap_or(began);
             let name = partition.topic_partition();
-            failing_since.insert(partition.key(), since);
+            failing_since.insert(partition.log().key(), since);
             if error == BucketError::Outdated {
                 continue;
             }
-            let is_lossy = partition.is_newly_unclean() || matches!(error, BucketError::Refused(_));
-            let must_wait = is_lossy && !partition.allows_loss();
+            let is_lossy =
+                partition.replica().is_newly_unclean() || matches!(error, BucketError::Refused(_));
+            let must_wait = is_lossy && !partition.replica().allows_loss();
             if !must_wait && since.elapsed() >= FAILING_MAX {
                 warn!(partition = %name, %error, "leading without the backup's newest records");
                 release(&service, &partition, leader_epoch);
@@ -74,7 +75,7 @@ pub(super) async fn run(service: Arc<Service>) {
 }
 
 fn release(service: &Service, partition: &Partition, leader_epoch: i32) {
-    partition.end_wait_for_backup(leader_epoch);
+    partition.handover().end_wait_for_backup(leader_epoch);
     service.pointers.image.apply_again();
 }
 
@@ -82,7 +83,7 @@ fn release(service: &Service, partition: &Partition, leader_epoch: i32) {
 async fn round(service: &Service) -> Vec<(Waiting, BucketError)> {
     let mut waiting: Vec<Waiting> = Vec::new();
     for partition in service.replicas.all() {
-        match partition.awaited_epoch() {
+        match partition.handover().awaited_epoch() {
             Some(epoch) if service.is_backed_up(&partition) => waiting.push((partition, epoch)),
             Some(epoch) => release(service, &partition, epoch),
             None => {}
@@ -100,10 +101,10 @@ async fn round(service: &Service) -> Vec<(Waiting, BucketError)> {
     let slots = &Semaphore::new(UPLOADS_MAX);
     let mut jobs: Vec<BoxFuture<'_, _>> = Vec::new();
     for (partition, leader_epoch) in waiting {
-        let pieces = pieces.remove(&partition.key()).unwrap_or_default();
+        let pieces = pieces.remove(&partition.log().key()).unwrap_or_default();
         jobs.push(Box::pin(async move {
             let _slot = slots.acquire().await;
-            let promise = promises.get(&partition.key());
+            let promise = promises.get(&partition.log().key());
             let error =
                 take_records(service, &partition, leader_epoch, pieces, promise).await.err()?;
             Some(((partition, leader_epoch), error))
@@ -129,20 +130,20 @@ async fn take_records(
     pieces: TailPieces<'_>,
     promise: Option<&Promise>,
 ) -> Result<(), BucketError> {
-    let key = partition.key();
+    let key = partition.log().key();
     let pointers = &service.pointers;
     let known = pointers.image.load().remote.log(key.topic_id, key.partition).cloned();
     let elected = Elected {
         key,
         log: partition.local_log(),
-        epochs: partition.leader_epochs(),
-        lost_from: partition.first_lost_offset(0),
+        epochs: partition.log().tier().leader_epochs(),
+        lost_from: partition.log().tier().first_lost_offset(0),
         pointer: known.as_deref(),
         confirm: &|| Box::pin(pointers.confirm(partition, leader_epoch)),
         object_bytes: service.config.object_bytes,
     };
     // A follower's log changes, and its epoch is another leader's generation.
-    if partition.awaited_epoch() != Some(leader_epoch) {
+    if partition.handover().awaited_epoch() != Some(leader_epoch) {
         return Err(BucketError::Outdated);
     }
     let Salvaged { pointer, refill } = salvage(&service.bucket, &elected, pieces, promise).await?;

@@ -20,8 +20,8 @@ use tracing::{info, warn};
 
 use super::pointers::Pointers;
 use crate::replication::partition::Partition;
-use crate::replication::remote::Remote;
 use crate::replication::replica_manager::ReplicaManager;
+use crate::replication::unified_log::remote::Remote;
 
 /// The last check that found the bucket to be the cluster's.
 #[derive(Clone, Copy, Debug)]
@@ -109,7 +109,7 @@ impl Service {
     }
 
     pub(super) fn uploads(&self, partition: &Partition) -> bool {
-        match partition.tiering() {
+        match partition.log().tiering() {
             tiering if tiering.is_enabled => !tiering.is_copy_disabled,
             _ => self.is_backed_up(partition),
         }

@@ -83,7 +83,7 @@ async fn a_key_whose_tombstone_came_and_went_while_the_bucket_was_down_is_not_re
     write(&rig, "victim", None).await;
     until_compacted_away(&rig, 1).await;
     std::fs::rename(&away, rig.path()).unwrap();
-    until_backed_up(&rig, TOPIC, rig.leader().log_end_offset()).await;
+    until_backed_up(&rig, TOPIC, rig.leader().log().log_end_offset()).await;
     lose_all_machines(&mut rig).await;
     restore(&rig).await.unwrap();
     rig.brokers.start_broker(1).await.unwrap();
@@ -134,7 +134,7 @@ async fn a_log_that_has_lost_a_segment_does_not_replace_its_backup() {
     std::fs::rename(&away, rig.path()).unwrap();
     until!(rig.has_problem("consumers skip them").await);
     rig.alter("cleanup.policy=compact").await.unwrap();
-    until!(rig.replica(1, TOPIC).is_some_and(|it| it.figures().offsets.cleaned > 60));
+    until!(rig.replica(1, TOPIC).is_some_and(|it| it.log().figures().offsets.cleaned > 60));
     let before = rig.first_object().await;
     rig.alter("cleanup.policy=delete remote.storage.enable=true").await.unwrap();
     until!(rig.has_problem("cannot replace the backup").await);
@@ -161,7 +161,7 @@ async fn the_tails_of_a_lost_cluster_go_when_its_partitions_have_their_own_copie
     rig.produce_transactions().await;
     rig.next = VICTIM;
     rig.produce_to("secret", 1).await;
-    until_backed_up(&rig, TOPIC, rig.leader().log_end_offset()).await;
+    until_backed_up(&rig, TOPIC, rig.leader().log().log_end_offset()).await;
     until_backed_up(&rig, "secret", 1).await;
     lose_all_machines(&mut rig).await;
     restore(&rig).await.unwrap();
@@ -188,7 +188,7 @@ async fn a_copy_as_of_a_time_is_not_called_complete_if_compaction_was_there_firs
     for number in 0..30 {
         write(&rig, "often", Some(number)).await;
     }
-    until!(rig.leader().figures().offsets.cleaned > 50);
+    until!(rig.leader().log().figures().offsets.cleaned > 50);
     rig.alter("cleanup.policy=delete retention.ms=-1").await.unwrap();
     std::fs::rename(&away, rig.path()).unwrap();
     rig.next = 100;
@@ -213,8 +213,8 @@ async fn a_replica_that_never_saw_a_tombstone_does_not_continue_a_backup_that_la
     rig.brokers.stop_broker(new).await.unwrap();
     std::fs::remove_dir_all(rig.brokers.folder(new)).unwrap();
     rig.brokers.start_broker(new).await.unwrap();
-    let end = rig.leader().log_end_offset();
-    until!(rig.replica(new, TOPIC).is_some_and(|it| it.log_end_offset() == end));
+    let end = rig.leader().log().log_end_offset();
+    until!(rig.replica(new, TOPIC).is_some_and(|it| it.log().log_end_offset() == end));
     rig.until_in_sync().await;
     rig.brokers.stop_broker(old).await.unwrap();
     let before = rig.pointer(TOPIC).unwrap();

@@ -182,7 +182,7 @@ async fn a_broker_that_stops_under_load_backs_up_all_that_it_has_acknowledged() 
     until!(leader.high_watermark() > 100);
     rig.brokers.stop_broker(1).await.unwrap();
     load.abort();
-    assert_eq!(previewed(&rig.bucket().await).await.end_offset, leader.log_end_offset());
+    assert_eq!(previewed(&rig.bucket().await).await.end_offset, leader.log().log_end_offset());
     rig.brokers.stop().await;
 }
 

@@ -11,7 +11,7 @@ async fn with_records_in_both_tiers(brokers: i32, properties: &str) -> Rig {
     let mut rig = Rig::start(brokers, &format!("bucket.object.ms=1 {properties}")).await;
     rig.create(TOPIC, KEPT).await.unwrap();
     rig.produce_transactions().await;
-    let end = rig.leader().log_end_offset();
+    let end = rig.leader().log().log_end_offset();
     until!(rig.pointer(TOPIC).is_some_and(|pointer| pointer.end_offset == end));
     rig
 }

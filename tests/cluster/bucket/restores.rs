@@ -61,7 +61,7 @@ async fn a_lost_cluster_comes_back_with_its_records_groups_and_configs() {
         producer.begin_transaction().await.unwrap();
         rig.send(producer, TOPIC, 1).await;
     }
-    let end = rig.leader().log_end_offset() - 1;
+    let end = rig.leader().log().log_end_offset() - 1;
     torn.commit_transaction().await.unwrap();
     for (group, offset) in [("inside", 7), ("beyond", end + 2)] {
         let offsets = BTreeMap::from([(first(), offset)]);
@@ -171,7 +171,7 @@ async fn a_copy_is_complete_only_until_the_earliest_record_that_it_lacks_and_kee
     let only = &copy.partitions[0];
     assert_eq!((only.end_offset, only.complete_at_ms), (2, Some(time_of(3) - 1)));
     assert!(copy.warnings.iter().any(|it| it.contains("out of order")), "{copy:?}");
-    until!(rig.replica(1, "copy").is_some_and(|it| it.log_config().retention_ms == -1));
+    until!(rig.replica(1, "copy").is_some_and(|it| it.log().config().retention_ms == -1));
     rig.brokers.stop().await;
 }
 

@@ -37,8 +37,8 @@ async fn failed_uploads_and_records_in_both_tiers_do_not_count_towards_the_size(
     rig.brokers.stop_broker(leader).await.unwrap();
     rig.reconnect().await;
     rig.produce(60).await;
-    until!(rig.leader().log_start_offset() > 0);
-    let (start, end) = (rig.leader().log_start_offset(), rig.leader().log_end_offset());
+    until!(rig.leader().log().log_start_offset() > 0);
+    let (start, end) = (rig.leader().log().log_start_offset(), rig.leader().log().log_end_offset());
     assert!(end - start >= 70, "{start}..{end}");
     rig.brokers.stop().await;
 }
@@ -53,7 +53,7 @@ async fn retention_empties_both_tiers_while_copying_is_disabled() {
     rig.alter("local.retention.ms=-2 remote.log.copy.disable=true").await.unwrap();
     rig.produce(20).await;
     rig.alter("retention.ms=1").await.unwrap();
-    until!(rig.leader().log_start_offset() == 40 && rig.local_start(1) == 40);
+    until!(rig.leader().log().log_start_offset() == 40 && rig.local_start(1) == 40);
     until!(rig.objects(".log").is_empty());
     rig.brokers.stop().await;
 }

@@ -171,7 +171,7 @@ impl Rig {
         let numbers = self.send(&producer, TOPIC, 2).await;
         producer.commit_transaction().await.unwrap();
         self.committed.extend(numbers);
-        until!(self.leader().last_stable_offset() == self.leader().log_end_offset());
+        until!(self.leader().log().last_stable_offset() == self.leader().log().log_end_offset());
     }
 
     pub(super) async fn listed(&self, topic: &str, timestamp: i64) -> Option<i64> {
@@ -223,7 +223,7 @@ impl Rig {
     }
 
     pub(super) fn local_start(&self, id: i32) -> i64 {
-        self.replica(id, TOPIC).map_or(-1, |replica| replica.figures().offsets.start)
+        self.replica(id, TOPIC).map_or(-1, |replica| replica.log().figures().offsets.start)
     }
 
     pub(super) fn pointer(&self, topic: &str) -> Option<Arc<RemoteLog>> {
@@ -234,7 +234,8 @@ impl Rig {
     /// Whether a replica has all its records on disk, and knows it.
     pub(super) fn is_local(&self, id: i32, topic: &str) -> bool {
         let folder = self.brokers.folder(id).join(format!("0/{topic}-0"));
-        let is_whole = |it: Arc<Partition>| it.figures().offsets.start == it.log_start_offset();
+        let is_whole =
+            |it: Arc<Partition>| it.log().figures().offsets.start == it.log().log_start_offset();
         self.replica(id, topic).is_some_and(is_whole) && !folder.join("evicted").exists()
     }
 

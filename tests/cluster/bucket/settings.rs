@@ -43,7 +43,7 @@ async fn a_shorter_retention_deletes_nothing_until_it_is_confirmed_also_after_an
     rig.assert_whole().await;
 
     rig.tree().await.delete(RestoredSettings::PATH, None).await.unwrap();
-    until!(rig.leader().log_start_offset() == 35 && rig.status().await.problems.is_empty());
+    until!(rig.leader().log().log_start_offset() == 35 && rig.status().await.problems.is_empty());
     rig.brokers.stop().await;
 }
 

@@ -28,8 +28,8 @@ async fn evicted_records_are_read_once_through_changes_of_leaders_and_a_new_repl
     rig.brokers.start_broker(lost).await.unwrap();
     rig.until_in_sync().await;
     let replica = rig.replica(lost, TOPIC).unwrap();
-    assert_eq!((replica.log_start_offset(), rig.local_start(lost)), (0, end));
-    assert_eq!(replica.active_producers().len(), rig.leader().active_producers().len());
+    assert_eq!((replica.log().log_start_offset(), rig.local_start(lost)), (0, end));
+    assert_eq!(replica.log().active_producers().len(), rig.leader().log().active_producers().len());
     for id in (1..=3).filter(|id| *id != lost) {
         rig.brokers.stop_broker(id).await.unwrap();
     }
@@ -56,16 +56,16 @@ async fn deletions_hold_across_elections_and_all_objects_go_in_the_end() {
 
     // Twenty records have more than 5000 bytes.
     rig.alter("retention.bytes=5000").await.unwrap();
-    until!(rig.leader().log_start_offset() > 15);
+    until!(rig.leader().log().log_start_offset() > 15);
     let left = rig.consume(TOPIC).await;
     assert!(left.len() >= 18 && rig.committed.ends_with(&left), "{left:?}");
 
     // Uploads continue after retention has emptied the bucket.
     rig.alter("retention.ms=1").await.unwrap();
-    until!(rig.objects(".log").is_empty() && rig.leader().log_start_offset() == 60);
+    until!(rig.objects(".log").is_empty() && rig.leader().log().log_start_offset() == 60);
     rig.alter("retention.ms=-1 retention.bytes=-1").await.unwrap();
     until!(
-        rig.brokers.ids().all(|id| rig.replica(id, TOPIC).unwrap().log_config().retention_ms < 0)
+        rig.brokers.ids().all(|id| rig.replica(id, TOPIC).unwrap().log().config().retention_ms < 0)
     );
     rig.committed.clear();
     rig.produce(5).await;
@@ -153,7 +153,7 @@ async fn switching_off_with_deletion_keeps_what_is_local() {
     rig.assert_whole().await;
     assert_eq!((rig.listed(TOPIC, -4).await, rig.listed(TOPIC, -5).await), (Some(20), Some(19)));
     rig.alter("remote.storage.enable=false remote.log.delete.on.disable=true").await.unwrap();
-    until!(rig.leader().log_start_offset() == 20 && rig.is_local(1, TOPIC));
+    until!(rig.leader().log().log_start_offset() == 20 && rig.is_local(1, TOPIC));
     rig.committed.drain(..20);
     rig.assert_whole().await;
     rig.brokers.stop().await;
@@ -172,7 +172,7 @@ async fn aborted_records_stay_hidden_after_a_move_to_another_disk_and_a_download
     let target = folder.join(if folder.join("0").join(&name).exists() { "1" } else { "0" });
     let moves = [(first(), target.display().to_string())];
     rig.admin.alter_replica_log_dirs(BrokerId(1), &moves).await.unwrap().remove(0).1.unwrap();
-    until!(rig.leader().figures().dir.path() == target);
+    until!(rig.leader().log().figures().dir.path() == target);
     rig.alter("remote.storage.enable=false remote.log.download.on.disable=true").await.unwrap();
     until!(rig.local_start(1) == 0);
     rig.assert_whole().await;

@@ -433,7 +433,7 @@ async fn the_state_topic_is_pruned_and_forgets_deleted_topics() {
     let until_it_keeps = async |queue: &Queue, records| {
         let state =
             queue.brokers.broker(1).parts().replicas.partition(SHARE_GROUP_STATE, 0).unwrap();
-        let kept = || state.log_end_offset() - state.log_start_offset();
+        let kept = || state.log().log_end_offset() - state.log().log_start_offset();
         until("the state topic is pruned", async || (kept() == records).then_some(())).await;
     };
     until_it_keeps(&queue, 1).await;

@@ -263,7 +263,7 @@ async fn set(admin: &Admin, resource: ConfigResource, key: &str, value: &str) {
 /// The log end offset of a broker's replica, or -1 without a replica.
 fn end_on(brokers: &Brokers, id: i32) -> i64 {
     let found = brokers.broker(id).parts().replicas.partition(TOPIC, 0);
-    found.map_or(-1, |partition| partition.log_end_offset())
+    found.map_or(-1, |partition| partition.log().log_end_offset())
 }
 
 /// Moves records of several fetches with a low throttled rate. The first fetch is always allowed,

@@ -17,7 +17,7 @@ async fn write_singly(side: &Side, values: std::ops::Range<u32>) {
 async fn until_evicted(mirror: &Side, offset: i64) {
     let start = |id| {
         let replica = mirror.brokers.broker(id).parts().replicas.partition(TOPIC, 0);
-        replica.map_or(-1, |replica| replica.figures().offsets.start)
+        replica.map_or(-1, |replica| replica.log().figures().offsets.start)
     };
     until([offset; 2], async || [1, 2].map(start)).await;
 }

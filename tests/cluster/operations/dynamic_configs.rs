@@ -144,7 +144,7 @@ async fn a_change_takes_effect_at_once_and_survives_a_restart() {
     let is_small = |id: i32| {
         let parts = brokers.broker(id).parts();
         let partition = parts.replicas.partition("t", 0).unwrap();
-        partition.log_config().max_message_bytes == 1000
+        partition.log().config().max_message_bytes == 1000
     };
     until("both brokers use the new limit", || is_small(1) && is_small(2)).await;
     assert_eq!(write(&cluster, 0, 5000).await, ErrorCode::MessageTooLarge);

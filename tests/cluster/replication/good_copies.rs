@@ -192,8 +192,8 @@ async fn a_follower_keeps_records_that_its_leader_lacks_until_the_operator_decid
     until(|| in_sync(&brokers, 2) == 1, "broker 2 leads").await;
     brokers.start_broker(1).await.unwrap();
     until(|| held(&brokers, 1).unwrap().keeps_committed(), "broker 1 does not follow").await;
-    assert_eq!(held(&brokers, 1).unwrap().log_end_offset(), 100);
-    assert_eq!(held(&brokers, 2).unwrap().log_end_offset(), 50);
+    assert_eq!(held(&brokers, 1).unwrap().log().log_end_offset(), 100);
+    assert_eq!(held(&brokers, 2).unwrap().log().log_end_offset(), 50);
 
     let admin = Admin::new(connect(&brokers).await);
     let allow = vec![ConfigChange::set("unclean.leader.election.enable", "true")];
@@ -201,7 +201,7 @@ async fn a_follower_keeps_records_that_its_leader_lacks_until_the_operator_decid
     let changed = admin.incremental_alter_configs(&change, false).await;
     assert!(changed.unwrap().iter().all(|(_, result)| result.is_ok()));
     until(|| in_sync(&brokers, 1) == 2, "broker 1 has deleted the records").await;
-    assert_eq!(held(&brokers, 1).unwrap().log_end_offset(), 50);
+    assert_eq!(held(&brokers, 1).unwrap().log().log_end_offset(), 50);
     brokers.stop().await;
 }
 

@@ -48,7 +48,7 @@ async fn write_until(producer: &Producer, what: &str, condition: impl Fn() -> bo
 
 fn offsets(brokers: &Brokers, id: i32) -> LogOffsets {
     let partition = brokers.broker(id).parts().replicas.partition(TOPIC, 0);
-    partition.map(|partition| partition.figures().offsets).unwrap_or_default()
+    partition.map(|partition| partition.log().figures().offsets).unwrap_or_default()
 }
 
 /// Whether a segment of the broker has a value or a tombstone of the key. `None` while the cleaner

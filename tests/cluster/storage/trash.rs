@@ -91,7 +91,8 @@ async fn until_all_have(brokers: &Brokers, start: i64, end: i64) {
             let image = parts.image.load();
             let in_sync = image.topic(TOPIC).map_or(0, |topic| topic.partitions[0].isr.len());
             let held = parts.replicas.partition(TOPIC, 0).ok();
-            let ends = held.map(|held| (held.log_start_offset(), held.last_stable_offset()));
+            let ends =
+                held.map(|held| (held.log().log_start_offset(), held.log().last_stable_offset()));
             in_sync == brokers.ids().count() && ends == Some((start, end))
         })
         .await;
@@ -208,7 +209,7 @@ async fn a_transaction_that_was_open_when_an_older_version_deleted_its_topic_is_
     until("the broker has the record", || *image.load().trash[&id].value == older).await;
     assert_eq!(restore(&admin, RestoreOptions::default()).await, Ok(vec![]));
     until_all_have(&brokers, 0, 13).await;
-    let dir = brokers.broker(1).parts().replicas.partition(TOPIC, 0).unwrap().figures().dir;
+    let dir = brokers.broker(1).parts().replicas.partition(TOPIC, 0).unwrap().log().figures().dir;
     assert!(dir.path().join(format!("{TOPIC}-0/00000000000000000000.txnindex")).exists());
     brokers.stop().await;
 }

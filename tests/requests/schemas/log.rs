@@ -65,7 +65,7 @@ async fn the_topic_of_another_registry_is_served_and_only_written_once_that_has_
     assert_eq!(registry.register("A", &schema("A")).await, 17);
     assert_eq!(registry.register("B", &schema("B")).await, -42205);
     let parts = brokers.broker(1).parts();
-    assert_eq!(parts.replicas.partition("_schemas", 0).unwrap().log_end_offset(), 1);
+    assert_eq!(parts.replicas.partition("_schemas", 0).unwrap().log().log_end_offset(), 1);
     assert!(parts.image.load().topic_overrides("_schemas").is_empty());
 
     assert_eq!(client.call(1, &leave).await.unwrap().error_code, 0);
@@ -106,7 +106,7 @@ async fn another_registrys_topic_is_not_written_while_its_group_has_no_coordinat
     let (url, body) = (format!("{}/subjects/B/versions", registry.url), schema("B").to_string());
     let answer = registry.client.send(Method::POST, &url, &[], body.into()).await.unwrap();
     assert!(answer.status.is_server_error(), "{:?}", answer.body);
-    assert_eq!(parts.replicas.partition("_schemas", 0).unwrap().log_end_offset(), 1);
+    assert_eq!(parts.replicas.partition("_schemas", 0).unwrap().log().log_end_offset(), 1);
     drop(parts);
     brokers.stop().await;
 }

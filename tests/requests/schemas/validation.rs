@@ -91,7 +91,7 @@ async fn an_id_must_be_registered_under_the_topics_subject_through_whichever_bro
     assert_eq!(errors[0], "1 value: the schema 2 is not registered under the subject t-value");
     assert!(errors[1].starts_with("2 value: no schema id"), "{errors:?}");
     let partition = brokers.broker(1).parts().replicas.partition("t", 0).unwrap();
-    assert_eq!(partition.log_end_offset(), 4, "nothing of a refused batch is written");
+    assert_eq!(partition.log().log_end_offset(), 4, "nothing of a refused batch is written");
 
     registry.ask("DELETE /subjects/t-value").await;
     registry.ask("DELETE /subjects/t-value?permanent=true").await;

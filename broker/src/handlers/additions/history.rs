@@ -173,7 +173,7 @@ impl Asker<'_> {
         let history = &self.context.parts.metrics.history;
         sample(history, partition);
         let is_unstable =
-            partition.last_stable_offset() < partition.figures().offsets.high_watermark;
+            partition.log().last_stable_offset() < partition.log().figures().offsets.high_watermark;
         let tail = history.replicas.get(&key_of(partition))?.uncommitted;
         let awaited = tail.map(|tail| partition.replicas_short_of(tail.end_offset));
         let (replica, now_ms) = (history.replicas.get(&key_of(partition))?, now_ms());
@@ -240,7 +240,9 @@ impl Asker<'_> {
         let (history, now_ms) = (&self.context.parts.metrics.history, now_ms());
         let partitions = self.context.parts.replicas.all();
         let (mut topics, mut growth_span_ms) = (BTreeMap::<&str, f64>::new(), 0);
-        for partition in partitions.iter().filter(|held| held.figures().dir.path() == dir.path()) {
+        for partition in
+            partitions.iter().filter(|held| held.log().figures().dir.path() == dir.path())
+        {
             let Some(replica) = history.replicas.get(&key_of(partition)) else { continue };
             let growth = Growth::of(&replica.sizes.points(now_ms), GROWTH_WINDOW_MS);
             growth_span_ms = growth_span_ms.max(growth.span_ms);

@@ -204,9 +204,9 @@ fn note(
     // Consumers of this follower may wait for records to be committed, while no produce
     // request has asked this leader for the necessary flush.
     if sends_to_followers(context)
-        && position.ends.flushed_offset > partition.figures().offsets.flushed
+        && position.ends.flushed_offset > partition.log().figures().offsets.flushed
     {
-        partition.flush_tail();
+        partition.replica().flush_tail();
     }
     Ok(())
 }
@@ -215,14 +215,14 @@ fn note(
 fn refusal(refused: &ReadRefused, partition: Option<Arc<Partition>>) -> PartitionData {
     let mut data = failure(refused);
     let moved = partition.filter(|_| refused.code == ErrorCode::OffsetMovedToTieredStorage);
-    let start = moved.and_then(|it| ottla_common::tasks::block_in_place(|| it.local_start()));
+    let start = moved.and_then(|it| ottla_common::tasks::block_in_place(|| it.log().local_start()));
     data.unknown_tagged_fields.extend(start.map(|start| start.field()));
     data
 }
 
 /// Tells the follower how far all replicas are compacted.
 fn with_cleaned_offset(mut data: PartitionData, partition: &Partition) -> PartitionData {
-    add_cleaned_offset(&mut data.unknown_tagged_fields, partition.cleaned_everywhere());
+    add_cleaned_offset(&mut data.unknown_tagged_fields, partition.log().cleaned_everywhere());
     data
 }
 
@@ -289,7 +289,7 @@ impl Fetch {
             };
             let data = match read {
                 Ok((read, partition)) => {
-                    let has_more = partition.log_end_offset() > position.fetch_offset;
+                    let has_more = partition.log().log_end_offset() > position.fetch_offset;
                     if read.records.is_empty() && read.diverging_epoch.is_none() && has_more {
                         // Its next batch does not fit any more, so waiting would add nothing.
                         self.is_urgent |= self.size > 0;
@@ -298,7 +298,7 @@ impl Fetch {
                     }
                     if !read.records.is_empty() {
                         // Waiting for `min_bytes` would only delay the rest.
-                        self.is_urgent |= read.next_offset < partition.log_end_offset();
+                        self.is_urgent |= read.next_offset < partition.log().log_end_offset();
                         self.note_sent(key, position, &partition, &read, read_began);
                     }
                     with_cleaned_offset(success(read), &partition)
@@ -327,7 +327,11 @@ impl Fetch {
         if !sent.is_backlog() {
             return self.session.note_sent(key, sent, Duration::ZERO);
         }
-        self.session.note_sent(key, sent, partition.pause_after_read(read, read_began.elapsed()));
+        self.session.note_sent(
+            key,
+            sent,
+            partition.log().pause_after_read(read, read_began.elapsed()),
+        );
         // Producers wait for this replica after all.
         if !partition.commits() {
             self.session.hurry(key);
@@ -368,8 +372,8 @@ impl Fetch {
             let data = PartitionData {
                 partition_index: key.1,
                 high_watermark: partition.high_watermark(),
-                last_stable_offset: partition.last_stable_offset(),
-                log_start_offset: partition.log_start_offset(),
+                last_stable_offset: partition.log().last_stable_offset(),
+                log_start_offset: partition.log().log_start_offset(),
                 records: Some(Records::default()),
                 ..PartitionData::default()
             };

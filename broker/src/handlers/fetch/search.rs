@@ -139,7 +139,7 @@ impl FetchSearch<'_> {
     ) -> Result<PartitionData, ErrorCode> {
         partition.check_serves(wanted.current_leader_epoch, false)?;
         // In this order: the last stable offset must not be above the high watermark.
-        let last_stable_offset = partition.last_stable_offset();
+        let last_stable_offset = partition.log().last_stable_offset();
         let high_watermark = partition.high_watermark();
         let end = match self.isolation {
             Isolation::ReadCommitted => last_stable_offset,
@@ -163,7 +163,7 @@ impl FetchSearch<'_> {
         let mut data = PartitionData {
             high_watermark,
             last_stable_offset,
-            log_start_offset: partition.log_start_offset(),
+            log_start_offset: partition.log().log_start_offset(),
             records: Some(Bytes::from(found.records).into()),
             ..PartitionData::default()
         };
@@ -218,6 +218,6 @@ impl SearchedLog for Consumed<'_> {
     }
 
     fn look_up_keys(&self, hashes: &[u64], offsets: Range<i64>) -> Candidates {
-        self.partition.look_up_keys(hashes, offsets)
+        self.partition.log().look_up_keys(hashes, offsets)
     }
 }

@@ -99,7 +99,7 @@ impl Sequenced {
         let mut refusals = attached.downcast_ref::<Refusals>()?.0.lock();
         let run = *refusals.get(&self.stream)?;
         let follows = run.next_sequence == self.base_sequence && run.batches < RUN_MAX;
-        if follows && (run.error == REUSED || !partition.knows_producer(self.producer_id)) {
+        if follows && (run.error == REUSED || !partition.log().knows_producer(self.producer_id)) {
             return Some(run.error);
         }
         refusals.remove(&self.stream);

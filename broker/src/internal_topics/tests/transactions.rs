@@ -55,7 +55,7 @@ impl World {
     /// The first offset of the producer's open transaction in the log; -1 if there is none.
     fn open_since(&self) -> i64 {
         let partition = self.replicas.partition(CONSUMER_OFFSETS, 0).unwrap();
-        let producers = partition.active_producers();
+        let producers = partition.log().active_producers();
         let known = producers.iter().find(|producer| producer.producer_id == PRODUCER.id);
         known.unwrap().current_txn_start_offset
     }

@@ -194,10 +194,10 @@ impl Mirrors {
             let progress = running.as_ref().map(|link| link.progress(&led.partition));
             let mut status = partition_status(&self.local, &led, progress.as_deref());
             let own_epoch = led.mirror.own_epoch.unwrap_or(0);
-            let copied = led.partition.end_of_epoch(own_epoch - 1);
+            let copied = led.partition.log().end_of_epoch(own_epoch - 1);
             let last_epoch = copied.map_or(-1, |end| end.epoch);
             status.end_offset =
-                copied.map_or_else(|| led.partition.log_end_offset(), |end| end.end_offset);
+                copied.map_or_else(|| led.partition.log().log_end_offset(), |end| end.end_offset);
             all.push((
                 led,
                 SealedPartition { topic, status, last_epoch, is_committed: false, producers },
@@ -206,7 +206,7 @@ impl Mirrors {
         let deadline = Instant::now() + COMMIT_TIMEOUT;
         for (Led { partition, leader_epoch, .. }, report) in &mut all {
             let committed =
-                partition.committed(partition.log_end_offset(), *leader_epoch, deadline);
+                partition.committed(partition.log().log_end_offset(), *leader_epoch, deadline);
             report.is_committed = committed.await.is_ok() && partition.leads_for_sure();
         }
         all.into_iter().map(|(_, report)| report).collect()
@@ -245,7 +245,7 @@ impl Mirrors {
 /// Returns the transactional producers as they were; `None` if a marker cannot be written.
 fn abort_all(led: &Led) -> Option<Vec<Transactor>> {
     let mut producers = Vec::new();
-    for producer in led.partition.active_producers() {
+    for producer in led.partition.log().active_producers() {
         let open_at = Some(producer.current_txn_start_offset).filter(|offset| *offset >= 0);
         if let Some(first_offset) = open_at {
             led.partition.abort(&producer).ok()?;

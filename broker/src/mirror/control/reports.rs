@@ -152,8 +152,8 @@ fn report(link: &Link) -> LinkReport {
         let status = partition_status(&link.local, &led, Some(&progress));
         topic.partitions.push(PartitionReport {
             // Read after the high watermark, so neither is missed while it moves.
-            has_open_transaction: led.partition.last_stable_offset() < status.end_offset,
-            log_end_offset: led.partition.log_end_offset(),
+            has_open_transaction: led.partition.log().last_stable_offset() < status.end_offset,
+            log_end_offset: led.partition.log().log_end_offset(),
             agrees: progress.agrees(led.leader_epoch),
             is_compared: is_fetched
                 || !led.mirror.is_copied_back
@@ -176,10 +176,10 @@ pub(super) fn partition_status(
     let Led { partition, mirror, .. } = led;
     let source = progress.and_then(Progress::source).filter(|_| !mirror.is_copied_back);
     let (number, start_offset) =
-        (partition.topic_partition().partition, partition.log_start_offset());
+        (partition.topic_partition().partition, partition.log().log_start_offset());
     // An empty copy has not caught up before it would notice a gap.
     let is_unguarded = mirror.state.is_copying()
-        && partition.log_end_offset() == 0
+        && partition.log().log_end_offset() == 0
         && !mirror.began_empty.contains(&number);
     let source = source.filter(|source| !is_unguarded || source.end > 0);
     let opened_at = usize::try_from(number).ok().and_then(|at| mirror.end_offsets.get(at).copied());

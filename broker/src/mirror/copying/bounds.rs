@@ -40,7 +40,7 @@ pub(in crate::mirror) async fn look(link: &Link, age_max: Duration) {
     for Led { partition, .. } in &led {
         if let Some(end) = ends.get(partition.topic_partition()) {
             link.progress(partition).saw(None, *end);
-            partition.note_source_end(*end);
+            partition.replica().note_source_end(*end);
         }
     }
     led.retain(|led| led.mirror.state.is_copying());
@@ -52,7 +52,7 @@ pub(in crate::mirror) async fn look(link: &Link, age_max: Duration) {
 async fn explain_starts(link: &Link, source: &Source, led: &[Led]) {
     let (image, mut asked, mut open) = (link.local.image.load(), Vec::new(), Vec::new());
     for Led { partition, mirror, .. } in led {
-        let (progress, start) = (link.progress(partition), partition.log_start_offset());
+        let (progress, start) = (link.progress(partition), partition.log().log_start_offset());
         if progress.source().and_then(|seen| seen.start).is_none_or(|first| first >= start) {
             continue;
         }
@@ -69,7 +69,7 @@ async fn explain_starts(link: &Link, source: &Source, led: &[Led]) {
         let expiry = Expiry { before: 0, start, retention_ms, seen_at: Instant::now() };
         let is_own = mirror.own_configs.iter().any(|key| key.starts_with("retention."));
         let is_full = u64::try_from(config.retention_bytes)
-            .is_ok_and(|limit| partition.figures().size_bytes() >= limit);
+            .is_ok_and(|limit| partition.log().figures().size_bytes() >= limit);
         if is_own || !config.cleanup_delete || retention_ms < 0 && !is_full {
             progress.note_expiry(expiry);
         } else if is_full {

@@ -247,7 +247,7 @@ impl Fetcher {
                 let moved =
                     trimmed.iter().filter(|(copy, at)| copy.delete_records_before(*at).is_ok());
                 for (partition, _) in moved.collect::<Vec<_>>() {
-                    let _ = partition.write_start();
+                    let _ = partition.log().write_start();
                 }
             });
         }

@@ -6,41 +6,17 @@
 //! tombstones must expire without any. Nothing is stored: after a start or a change of roles,
 //! everything stays until all replicas have reported again.
 
-use ottla_common::clock::wall_time_ms;
-use ottla_metadata::image::PartitionImage;
-use ottla_storage::error::StorageError;
-use ottla_storage::log::tier::TombstoneHold;
-use tracing::warn;
-
-use super::{FollowError, Partition, Role};
-use crate::replication::follower_session::FollowerUpdate;
+use super::following::FollowError;
+use super::{Partition, Role};
 
 impl Partition {
     /// Tells the log what is known of the other replicas, after the role, the assignment or the log
     /// itself has changed.
     pub(super) fn hold_tombstones(&self, role: &Role) {
-        self.log().set_cleaned_elsewhere(match role {
+        self.log().local().set_cleaned_elsewhere(match role {
             Role::Leader { leadership, .. } => leadership.lock().cleaned_elsewhere(),
             Role::Follower { .. } => 0,
         });
-    }
-
-    /// How far all replicas are compacted, as far as this one knows.
-    pub(crate) fn cleaned_everywhere(&self) -> i64 {
-        let offsets = self.log().offsets();
-        offsets.cleaned.min(offsets.cleaned_elsewhere)
-    }
-
-    /// Lets the other replicas know how far logs are compacted, if that must not wait for a write.
-    pub(crate) fn share_compaction(&self) {
-        if self.log().config().max_compaction_lag_ms < i64::MAX {
-            self.signal_fetcher();
-            self.tell_followers(FollowerUpdate::MoreCommitted);
-        }
-    }
-
-    pub(crate) fn hold_tombstones_for_upload(&self) -> TombstoneHold {
-        self.log().hold_tombstones()
     }
 
     /// Takes [`Partition::cleaned_everywhere`] from the leader. Fails if the role has changed.
@@ -53,27 +29,8 @@ impl Partition {
             return Ok(());
         }
         self.following(leader_epoch, || {
-            self.log().set_cleaned_elsewhere(offset);
+            self.log().local().set_cleaned_elsewhere(offset);
             Ok(())
         })
-    }
-
-    /// Empties a log that is left from an earlier assignment to this broker. The other replicas did
-    /// not wait for it while it was not assigned.
-    pub(super) fn drop_outdated_copy(&self, state: &PartitionImage) -> Result<(), StorageError> {
-        let (id, log) = (self.shared.broker_id, self.log());
-        let is_new = state.adding.contains(&id)
-            && !state.isr.contains(&id)
-            && !state.elr.contains(&id)
-            && state.leader.is_some_and(|leader| leader != id);
-        if !is_new || !log.may_lack_tombstones(wall_time_ms()) {
-            return Ok(());
-        }
-        warn!(
-            partition = %self.topic_partition,
-            "this broker's old copy is older than delete.retention.ms and may hold deleted keys: \
-             copying the partition from its leader"
-        );
-        log.truncate_fully_and_start_at(log.offsets().start)
     }
 }

@@ -1,7 +1,6 @@
 //! DeleteRecords for one partition, and which replica applies retention.
 
 use ottla_protocol::error_code::ErrorCode;
-use ottla_storage::error::StorageError;
 use tokio::time::Instant;
 
 use super::{Partition, Role};
@@ -13,15 +12,7 @@ impl Partition {
     /// leader has deleted. Call it before each round of retention, since a move may have replaced
     /// the log. The retention of a log that continues in the bucket is `tiering`'s.
     pub(crate) fn take_retention_role(&self) {
-        self.log().set_follower(!self.is_leader() || self.starts_in_bucket());
-    }
-
-    /// Tells the followers if retention has moved the log start offset from `before`. Those of an
-    /// idle partition would otherwise keep the expired records.
-    pub(crate) fn announce_start(&self, before: i64) {
-        if self.log_start_offset() > before {
-            self.tell_followers(FollowerUpdate::MoreToSend);
-        }
+        self.log().local().set_follower(!self.is_leader() || self.log().starts_in_bucket());
     }
 
     /// Deletes the records before `offset`; -1 means all committed ones. Returns the new log start
@@ -35,33 +26,20 @@ impl Partition {
             return Err(ErrorCode::OffsetOutOfRange);
         }
         let is_valid = target <= self.high_watermark();
-        if is_valid && self.starts_in_bucket() && target > self.log_start_offset() {
+        if is_valid && self.log().starts_in_bucket() && target > self.log().log_start_offset() {
             // The pointer moves first. The caller tries again.
-            self.request_start(target);
+            self.log().request_start(target);
             return Err(ErrorCode::KafkaStorageError);
         }
-        match self.with_log(|log| log.move_start(target)) {
+        match self.log().with_log(|log| log.move_start(target)) {
             Ok(Some(_)) => {
                 // Followers learn the new log start offset from a fetch response.
-                self.tell_followers(FollowerUpdate::MoreToSend);
-                Ok(self.log_start_offset())
+                self.watchers().tell_followers(FollowerUpdate::MoreToSend);
+                Ok(self.log().log_start_offset())
             }
             Ok(None) => Err(ErrorCode::OffsetOutOfRange),
-            Err(error) => Err(self.deletion_failed(&error)),
+            Err(error) => Err(self.log().deletion_failed(&error)),
         }
-    }
-
-    /// Brings the log start offset to disk, with those of all logs in the same directory.
-    pub(crate) fn write_start(&self) -> Result<(), ErrorCode> {
-        self.with_log(|log| log.write_start()).map_err(|error| self.deletion_failed(&error))
-    }
-
-    fn deletion_failed(&self, error: &StorageError) -> ErrorCode {
-        // A full disk is reported once for all partitions.
-        if !error.is_disk_full() {
-            tracing::error!(partition = %self.topic_partition, %error, "cannot delete records");
-        }
-        ErrorCode::KafkaStorageError
     }
 
     /// Waits until the logs of all in-sync replicas start at `offset` or later, so that the next
@@ -75,7 +53,7 @@ impl Partition {
         deadline: Instant,
     ) -> Result<i64, ErrorCode> {
         let mut waiter = FetchWaiter::new();
-        waiter.register(&self.waiters);
+        waiter.register(self.watchers().waiters());
         loop {
             let low_watermark = self.low_watermark().ok_or(ErrorCode::NotLeaderOrFollower)?;
             if low_watermark >= offset {
@@ -92,7 +70,7 @@ impl Partition {
         let role = self.role.read();
         let Role::Leader { leadership, .. } = &*role else { return None };
         let lowest = leadership.lock().lowest_follower_start();
-        let own = self.log().written_start_offset().min(self.log_start_offset());
+        let own = self.log().local().written_start_offset().min(self.log().log_start_offset());
         Some(lowest.map_or(own, |lowest| lowest.min(own)))
     }
 }

@@ -15,10 +15,11 @@ use ottla_common::types::BrokerId;
 use ottla_protocol::record_batch::{batches, last_gap_end};
 use ottla_storage::error::{AppendError, StorageError};
 use ottla_storage::formats::leader_epochs::EpochEnd;
+use ottla_storage::log::tier::ProducerSeed;
 
-use super::{FlushSignal, Partition, Role};
+use super::{Partition, Role};
 use crate::replication::divergence::cut_offset;
-use crate::replication::leadership::Ends;
+use crate::replication::fetch_fields::LocalStart;
 
 #[derive(Debug, thiserror::Error)]
 pub enum FollowError {
@@ -54,88 +55,43 @@ pub(crate) struct Fetched {
     pub log_start_offset: i64,
 }
 
-/// The position from which a follower continues to fetch.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct FollowPosition {
-    pub ends: Ends,
-    pub log_start_offset: i64,
-    /// The leader epoch of its last record; -1 if its log is empty.
-    pub last_fetched_epoch: i32,
-    pub high_watermark: i64,
-    /// How far its log is compacted.
-    pub cleaned_offset: i64,
-}
-
 impl Partition {
     /// The leader that this broker follows, and its leader epoch. `None` if this broker leads, if
     /// there is no leader, or if the leader lacks committed records.
     pub fn follows(&self) -> Option<(BrokerId, i32)> {
         match &*self.role.read() {
             Role::Follower { leader_epoch, leader, .. } => {
-                let leader = leader.filter(|_| !self.refuses(*leader_epoch));
+                let leader = leader.filter(|_| !self.replica.refuses(*leader_epoch));
                 Some((leader?, *leader_epoch))
             }
             Role::Leader { .. } => None,
         }
     }
 
-    /// Whether `check_cut` found that the leader of this epoch lacks committed records, and their
-    /// loss is still not permitted.
-    fn refuses(&self, leader_epoch: i32) -> bool {
-        leader_epoch >= 0
-            && self.committed.refused_epoch.load(Ordering::Relaxed) == leader_epoch
-            && !self.committed.may_be_lost.load(Ordering::Relaxed)
-    }
-
     /// Whether this replica refuses to follow its leader, because the leader lacks committed
     /// records.
     pub fn keeps_committed(&self) -> bool {
         match &*self.role.read() {
-            Role::Follower { leader_epoch, leader: Some(_), .. } => self.refuses(*leader_epoch),
+            Role::Follower { leader_epoch, leader: Some(_), .. } => {
+                self.replica.refuses(*leader_epoch)
+            }
             Role::Follower { .. } | Role::Leader { .. } => false,
         }
-    }
-
-    /// Sets `unclean.leader.election.enable`, with which an operator permits the loss of committed
-    /// records.
-    pub fn allow_loss(&self, is_allowed: bool) {
-        self.committed.may_be_lost.store(is_allowed, Ordering::Relaxed);
-    }
-
-    pub(crate) fn allows_loss(&self) -> bool {
-        self.committed.may_be_lost.load(Ordering::Relaxed)
     }
 
     /// Refuses to truncate committed records, unless an unclean election has given them up since,
     /// or the topic's config permits the loss.
     pub(super) fn check_cut(&self, offset: i64, leader_epoch: i32) -> Result<(), FollowError> {
-        let high_watermark = self.log().high_watermark();
-        if offset >= high_watermark || self.committed.may_be_lost.load(Ordering::Relaxed) {
+        let high_watermark = self.log().local().high_watermark();
+        if offset >= high_watermark || self.replica.committed.may_be_lost.load(Ordering::Relaxed) {
             return Ok(());
         }
-        let newest = self.log().leader_epoch_for_offset(high_watermark - 1).unwrap_or(-1);
-        if self.committed.unclean_epoch.load(Ordering::Relaxed) > newest {
+        let newest = self.log().local().leader_epoch_for_offset(high_watermark - 1).unwrap_or(-1);
+        if self.replica.unclean_epoch() > newest {
             return Ok(());
         }
-        self.committed.refused_epoch.store(leader_epoch, Ordering::Relaxed);
+        self.replica.committed.refused_epoch.store(leader_epoch, Ordering::Relaxed);
         Err(FollowError::LacksCommitted { offset, high_watermark })
-    }
-
-    pub(crate) fn follow_position(&self) -> FollowPosition {
-        let offsets = self.log().offsets();
-        FollowPosition {
-            ends: Ends { log_end_offset: offsets.end, flushed_offset: offsets.flushed },
-            // The leader answers DeleteRecords by it.
-            log_start_offset: self.log().written_start_offset(),
-            last_fetched_epoch: self.log().latest_leader_epoch().unwrap_or(-1),
-            high_watermark: offsets.high_watermark,
-            cleaned_offset: offsets.cleaned,
-        }
-    }
-
-    /// Sets a callback for whenever more of the log is on disk; `None` removes it.
-    pub(crate) fn on_flushed(&self, signal: Option<FlushSignal>) {
-        *self.flush_signal.lock() = signal;
     }
 
     /// Runs `act` if this broker follows in `leader_epoch`. The role cannot change meanwhile.
@@ -159,52 +115,47 @@ impl Partition {
         self.following(leader_epoch, || {
             // The offsets count even if this fails: on a full disk, only the new start makes room.
             let appended = self.append_new(records, leader_epoch);
-            let known = self.log().high_watermark();
-            let high_watermark = self.log().set_high_watermark(high_watermark);
+            let known = self.log().local().high_watermark();
+            let high_watermark = self.log().local().set_high_watermark(high_watermark);
             if high_watermark > known {
-                self.waiters.advanced(high_watermark);
+                self.watchers().waiters().advanced(high_watermark);
             }
             // A log start beyond this replica's high watermark is ignored; a later response repeats
             // it. The fetcher brings the starts of all its partitions to disk together.
-            self.note_leader_start(log_start_offset);
+            self.log().note_leader_start(log_start_offset);
             // This may wait for a sync, so with page-cache durability it is left to `take_start`.
-            if self.needs_disk() {
-                self.log().move_start(log_start_offset)?;
+            if self.replica.needs_disk() {
+                self.log().local().move_start(log_start_offset)?;
             }
             Ok(appended?)
         })
     }
 
-    /// Whether [`Partition::take_start`] has work with this log start offset of the leader.
-    pub(crate) fn lacks_start(&self, offset: i64) -> bool {
-        let (log, offsets) = (self.log(), self.log().offsets());
-        log.has_unwritten_start() || (offsets.start < offset && offset <= offsets.high_watermark)
-    }
-
     /// Brings the leader's log start offset to disk. Waits for syncs.
     pub(crate) fn take_start(&self, leader_epoch: i32, offset: i64) -> Result<(), FollowError> {
-        if offset > self.log().offsets().synced {
+        if offset > self.log().local().offsets().synced {
             // Before the role is locked.
-            self.log().flush()?;
+            self.log().local().flush()?;
         }
-        self.following(leader_epoch, || Ok(self.log().move_start(offset).map(drop)?))?;
-        Ok(self.log().write_start()?)
+        self.following(leader_epoch, || Ok(self.log().local().move_start(offset).map(drop)?))?;
+        Ok(self.log().local().write_start()?)
     }
 
     fn append_new(&self, records: Bytes, leader_epoch: i32) -> Result<(), AppendError> {
         let records = new_records(records, self.log().log_end_offset(), leader_epoch)?;
         if !records.is_empty() {
-            let log = self.log();
+            let log = self.log().local();
             // The leader's cleaner has been there.
             let gap_end = || last_gap_end(records.clone(), log.log_end_offset());
             let gap_end = log.config().cleanup_compact.then(gap_end).flatten();
-            let info = self.append_watched(|log| log.append_as_follower(records, wall_time_ms()));
+            let info =
+                self.log().append_watched(|log| log.append_as_follower(records, wall_time_ms()));
             if let Some(offset) = gap_end {
                 log.note_expired(offset);
             }
             let info = info?;
-            if self.needs_disk() || info.flush_due {
-                self.request_flush();
+            if self.replica.needs_disk() || info.flush_due {
+                self.log().request_flush();
             }
         }
         Ok(())
@@ -218,11 +169,11 @@ impl Partition {
         diverging: EpochEnd,
     ) -> Result<(), FollowError> {
         self.following(leader_epoch, || {
-            let known = |epoch| self.log().end_offset_for_leader_epoch(epoch);
+            let known = |epoch| self.log().local().end_offset_for_leader_epoch(epoch);
             match cut_offset(diverging, known) {
                 Some(offset) => {
                     self.check_cut(offset, leader_epoch)?;
-                    Ok(self.log().truncate_to(offset)?)
+                    Ok(self.log().local().truncate_to(offset)?)
                 }
                 None => Ok(()),
             }
@@ -232,7 +183,32 @@ impl Partition {
     /// Empties the log and restarts it at the leader's log start offset, because the leader no
     /// longer has the records after this log's end.
     pub(crate) fn start_over_at(&self, leader_epoch: i32, offset: i64) -> Result<(), FollowError> {
-        self.following(leader_epoch, || Ok(self.log().truncate_fully_and_start_at(offset)?))
+        self.following(leader_epoch, || {
+            Ok(self.log().local().truncate_fully_and_start_at(offset)?)
+        })
+    }
+
+    /// As a follower: leaves the records before the leader's local start to the bucket.
+    pub(crate) fn start_at_local(
+        &self,
+        leader_epoch: i32,
+        start: &LocalStart,
+    ) -> Result<(), FollowError> {
+        if self.remote_part().attached().is_none_or(|remote| remote.is_wrong()) {
+            return Err(FollowError::NoBucket);
+        }
+        self.following(leader_epoch, || {
+            let log = self.log().local();
+            let is_known = log.latest_leader_epoch().is_none_or(|last| last >= start.leader_epoch);
+            // The answer to an earlier request.
+            if log.log_end_offset() >= start.offset && is_known {
+                return Ok(());
+            }
+            self.check_cut(start.offset, leader_epoch)?;
+            self.log().note_leader_start(0);
+            let producers = ProducerSeed::decode(&start.producers).unwrap_or_default();
+            Ok(log.continue_at(start.offset, -1, producers)?)
+        })
     }
 }
 

@@ -6,7 +6,6 @@ use ottla_common::types::BrokerId;
 use ottla_protocol::error_code::ErrorCode;
 
 use super::{ACKS_ALL, Partition, Role, check_epoch};
-use crate::replication::follower_session::FollowerUpdate;
 use crate::replication::leadership::succession::{LeadershipStatus, Successor};
 
 impl Partition {
@@ -23,12 +22,12 @@ impl Partition {
         };
         let mut leadership = leadership.lock();
         // The lease holds while the session is certainly alive.
-        if leadership.successor().is_none() && (self.shared.lease)(*broker_epoch) {
+        if leadership.successor().is_none() && (self.replica.shared.lease)(*broker_epoch) {
             leadership.end_doubt();
             return LeadershipStatus::Certain;
         }
-        let followed_at_ms = |replica| self.followed_at_ms(replica, *leader_epoch);
-        leadership.status(monotonic_ms(), self.settings(), followed_at_ms)
+        let followed_at_ms = |replica| self.watchers().followed_at_ms(replica, *leader_epoch);
+        leadership.status(monotonic_ms(), self.replica.settings(), followed_at_ms)
     }
 
     /// Checks that this broker may append records with these `acks`. Returns
@@ -55,17 +54,6 @@ impl Partition {
         }
     }
 
-    /// The last time, by this broker's monotonic clock, at which a replica certainly followed in a
-    /// leader epoch.
-    fn followed_at_ms(&self, replica: BrokerId, leader_epoch: i32) -> Option<u64> {
-        let watching = self.watching.lock();
-        let sessions = watching.iter().filter_map(|(session, key)| {
-            let session = session.upgrade().filter(|session| session.follower() == replica)?;
-            session.followed_at_ms(*key, leader_epoch)
-        });
-        sessions.max()
-    }
-
     /// Ends this leadership because a replica reported a later leader epoch. Waiting clients get an
     /// error, so that they look up the new leader.
     pub fn step_aside(&self, replica: BrokerId, successor: Successor) {
@@ -74,10 +62,9 @@ impl Partition {
             Role::Follower { .. } => false,
         };
         if is_news {
-            let (partition, leader_epoch) = (&self.topic_partition, successor.leader_epoch);
+            let (partition, leader_epoch) = (self.topic_partition(), successor.leader_epoch);
             tracing::debug!(%partition, leader_epoch, "another leader was elected");
-            self.waiters.fail(ErrorCode::NotLeaderOrFollower);
-            self.tell_followers(FollowerUpdate::MoreToSend);
+            self.watchers().leadership_ended();
         }
     }
 
@@ -86,7 +73,7 @@ impl Partition {
     pub fn elected(&self) -> Successor {
         match &*self.role.read() {
             Role::Leader { leader_epoch, .. } => {
-                let leader = Some(self.shared.broker_id);
+                let leader = Some(self.replica.shared.broker_id);
                 Successor { leader_epoch: *leader_epoch, leader }
             }
             Role::Follower { leader_epoch, leader, .. } => {
@@ -173,7 +160,7 @@ mod tests {
         partition.apply(&led_for_two(), Some(BrokerEpoch(0))).unwrap();
         let status_without_session = |now_ms| {
             let Role::Leader { leadership, .. } = &*partition.role.read() else { panic!() };
-            leadership.lock().status(now_ms, partition.settings(), |_| None)
+            leadership.lock().status(now_ms, partition.replica().settings(), |_| None)
         };
         assert_eq!(status_without_session(0), LeadershipStatus::Doubtful);
         assert!(partition.leads_for_sure());

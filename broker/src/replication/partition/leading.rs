@@ -10,9 +10,8 @@ use bytes::Bytes;
 use ottla_common::clock::wall_time_ms;
 use ottla_common::types::{BrokerEpoch, BrokerId};
 use ottla_common::verification::Verification;
-use ottla_metadata::limits::UNFLUSHED_SIZE_MAX;
 use ottla_protocol::error_code::ErrorCode;
-use ottla_storage::log::{AppendInfo, AppendOrigin, LeaderAppend, ProducerDescription};
+use ottla_storage::log::{AppendInfo, AppendOrigin, LeaderAppend};
 use tokio::time::Instant;
 
 use super::{ACKS_ALL, AppendRefused, AppendRequest, Appended, Partition, Role, check_epoch};
@@ -65,8 +64,8 @@ impl Partition {
         expected_leader_epoch: Option<i32>,
         request: AppendRequest,
     ) -> Result<Appended, AppendRefused> {
-        let settings = self.settings();
-        let refused = |code| AppendRefused::new(code, self.log_start_offset());
+        let settings = self.replica.settings();
+        let refused = |code| AppendRefused::new(code, self.log().log_start_offset());
         let role = self.role.read();
         let Role::Leader { leader_epoch, leadership, .. } = &*role else {
             return Err(refused(ErrorCode::NotLeaderOrFollower));
@@ -85,16 +84,22 @@ impl Partition {
         let append =
             LeaderAppend { leader_epoch, origin, now_ms, verification, may_reuse_sequence };
         let info = self
+            .log()
             .append_watched(|log| log.append_as_leader(request.records, append))
-            .map_err(|error| AppendRefused::from_storage(error, self.log_start_offset()))?;
+            .map_err(|error| {
+            AppendRefused::from_storage(error, self.log().log_start_offset())
+        })?;
         drop(role);
-        self.tell_followers(FollowerUpdate::MoreToSend);
+        self.watchers().tell_followers(FollowerUpdate::MoreToSend);
         self.ask_for_commit(&info, settings.durability, request.acks);
         Ok(Appended {
             base_offset: info.first_offset,
             last_offset: info.last_offset,
             log_append_time_ms: info.log_append_time_ms,
-            log_start_offset: self.start_with(&self.log(), info.log_start_offset).unwrap_or(0),
+            log_start_offset: self
+                .log()
+                .start_with(&self.log().local(), info.log_start_offset)
+                .unwrap_or(0),
             leader_epoch,
         })
     }
@@ -110,20 +115,14 @@ impl Partition {
             }
             Durability::Disk => {
                 acks == ACKS_ALL
-                    || self.waiters.has_readers()
-                    || self.is_far_ahead_of_the_disk(info.size_bytes)
+                    || self.watchers().waiters().has_readers()
+                    || self.replica.is_far_ahead_of_the_disk(info.size_bytes)
             }
         };
         if is_disk_awaited || info.flush_due {
-            self.unflushed_size.store(0, Ordering::Relaxed);
-            self.request_flush();
+            self.replica.unflushed_size.store(0, Ordering::Relaxed);
+            self.log().request_flush();
         }
-    }
-
-    /// Whether so much is unflushed that the next client to wait for a commit would wait long.
-    fn is_far_ahead_of_the_disk(&self, appended_size: usize) -> bool {
-        let before = self.unflushed_size.fetch_add(appended_size, Ordering::Relaxed);
-        before + appended_size >= UNFLUSHED_SIZE_MAX
     }
 
     /// Returns the log end and leader epoch, for [`Partition::committed`], if records acknowledged
@@ -131,10 +130,10 @@ impl Partition {
     /// that flush.
     pub(crate) fn uncommitted_end(&self) -> Option<LogEnd> {
         let end = match &*self.role.read() {
-            Role::Leader { leader_epoch, leadership, .. } if self.needs_disk() => {
+            Role::Leader { leader_epoch, leadership, .. } if self.replica.needs_disk() => {
                 let end_offset = self.log().log_end_offset();
                 let leadership = leadership.lock();
-                let may_be = leadership.commits(self.settings());
+                let may_be = leadership.commits(self.replica.settings());
                 let is_uncommitted = leadership.high_watermark() < end_offset;
                 (may_be && is_uncommitted)
                     .then_some(LogEnd { offset: end_offset, epoch: *leader_epoch })
@@ -142,7 +141,7 @@ impl Partition {
             _ => None,
         };
         if end.is_some() {
-            self.request_flush();
+            self.log().request_flush();
         }
         end
     }
@@ -160,12 +159,12 @@ impl Partition {
         if self.is_committed(end_offset, leader_epoch)? {
             return Ok(());
         }
-        let waiter = self.waiters.commit(end_offset);
+        let waiter = self.watchers().waiters().commit(end_offset);
         // The commit, or the disk's failure, may have come before the waiter was registered.
         if self.is_committed(end_offset, leader_epoch)? {
             return Ok(());
         }
-        if self.log().dir().offline_reason().is_some() {
+        if self.log().local().dir().offline_reason().is_some() {
             return Err(ErrorCode::KafkaStorageError);
         }
         waiter.wait(deadline).await
@@ -197,9 +196,9 @@ impl Partition {
         // the role's lock already; a plain read would deadlock behind a waiting writer.
         let role = self.role.read_recursive();
         let Role::Leader { leadership, broker_epoch, .. } = &*role else { return };
-        let has_session = (self.shared.lease)(*broker_epoch);
+        let has_session = (self.replica.shared.lease)(*broker_epoch);
         let mut leadership = leadership.lock();
-        let (ends, settings) = (self.ends(), self.settings());
+        let (ends, settings) = (self.log().ends(), self.replica.settings());
         let advanced = match has_session {
             true => {
                 // The ISR keeper gets here in each round, also for partitions that nobody uses.
@@ -210,19 +209,19 @@ impl Partition {
             false => leadership.advance_unconfirmed(ends, settings),
         };
         let Some(offset) = advanced else { return };
-        self.log().set_high_watermark(offset);
+        self.log().local().set_high_watermark(offset);
         // Waking needs neither lock. Holding them would delay appends, fetches and role changes.
         drop(leadership);
         drop(role);
-        self.waiters.advanced(offset);
-        self.tell_followers(FollowerUpdate::MoreCommitted);
+        self.watchers().waiters().advanced(offset);
+        self.watchers().tell_followers(FollowerUpdate::MoreCommitted);
     }
 
     /// Follows a change of the in-sync replicas, or of how many are needed.
     pub(super) fn in_sync_changed(&self) {
         self.advance();
         if !self.commits() {
-            self.tell_followers(FollowerUpdate::CannotCommit);
+            self.watchers().tell_followers(FollowerUpdate::CannotCommit);
         }
     }
 
@@ -231,7 +230,7 @@ impl Partition {
     pub(crate) fn follower_fetched(&self, position: FollowerPosition) -> Result<bool, ErrorCode> {
         let FollowerPosition { follower: (broker_id, broker_epoch), ends, now_ms, .. } = position;
         let log_start_offset = position.log_start_offset;
-        let durability = self.settings().durability;
+        let durability = self.replica.settings().durability;
         let (wants_to_join, starts_elsewhere) = {
             let role = self.role.read();
             let Role::Leader { leader_epoch, leadership, .. } = &*role else {
@@ -261,14 +260,14 @@ impl Partition {
                     FetchRefused::StaleBrokerEpoch => ErrorCode::StaleBrokerEpoch,
                 })?;
             if leadership.note_cleaned(broker_id, position.cleaned_offset) {
-                self.log().set_cleaned_elsewhere(leadership.cleaned_elsewhere());
+                self.log().local().set_cleaned_elsewhere(leadership.cleaned_elsewhere());
             }
             (leadership.should_join(broker_id, durability), starts_elsewhere)
         };
         self.advance();
         // DeleteRecords waits for the followers' log start offsets.
         if starts_elsewhere {
-            self.waiters.look_again();
+            self.watchers().waiters().look_again();
         }
         Ok(wants_to_join)
     }
@@ -277,7 +276,7 @@ impl Partition {
     /// position does not count. It may have been removed from the ISR in the middle of its fetch,
     /// or have been ahead of a mirror's leader when it reported.
     pub(crate) fn lacks_position(&self, follower: BrokerId, end: LogEnd) -> bool {
-        end.offset == self.log_end_offset()
+        end.offset == self.log().log_end_offset()
             && self.with_leadership(|it, _| it.has_position(follower, end.offset)) == Some(false)
             && self.has_prefix(end)
     }
@@ -287,7 +286,9 @@ impl Partition {
         act: impl FnOnce(&mut Leadership, PartitionSettings) -> T,
     ) -> Option<T> {
         match &*self.role.read() {
-            Role::Leader { leadership, .. } => Some(act(&mut leadership.lock(), self.settings())),
+            Role::Leader { leadership, .. } => {
+                Some(act(&mut leadership.lock(), self.replica.settings()))
+            }
             Role::Follower { .. } => None,
         }
     }
@@ -296,7 +297,7 @@ impl Partition {
     /// `None` without a session, since the change could not be written.
     pub(crate) fn propose_isr(&self, round: &IsrRound<'_>) -> Option<Proposal> {
         let has_session = match &*self.role.read() {
-            Role::Leader { broker_epoch, .. } => (self.shared.lease)(*broker_epoch),
+            Role::Leader { broker_epoch, .. } => (self.replica.shared.lease)(*broker_epoch),
             Role::Follower { .. } => false,
         };
         if !has_session {
@@ -304,7 +305,7 @@ impl Partition {
         }
         // While there was no session, more replicas may have counted towards the high watermark.
         self.advance();
-        let ends = self.ends();
+        let ends = self.log().ends();
         self.with_leadership(|leadership, settings| leadership.propose(round, ends, settings))
             .flatten()
     }
@@ -318,7 +319,7 @@ impl Partition {
         });
         // A replica that left no longer holds back the high watermark or DeleteRecords.
         self.in_sync_changed();
-        self.waiters.look_again();
+        self.watchers().waiters().look_again();
     }
 
     /// The in-sync followers, each with its log end offset; empty if this broker does not lead.
@@ -328,16 +329,17 @@ impl Partition {
 
     /// The in-sync replicas, this one included, that keep the high watermark below an offset.
     pub(crate) fn replicas_short_of(&self, offset: i64) -> Vec<BrokerId> {
-        let durability = self.settings().durability;
+        let durability = self.replica.settings().durability;
         let short =
             self.with_leadership(|leadership, _| leadership.followers_short_of(offset, durability));
-        let own = (self.ends().of(durability) < offset).then_some(self.shared.broker_id);
+        let own =
+            (self.log().ends().of(durability) < offset).then_some(self.replica.shared.broker_id);
         short.into_iter().flatten().chain(own).collect()
     }
 
     /// Whether sends to this follower are throttled. Followers in the ISR never are.
     pub(crate) fn is_throttled_for(&self, follower: BrokerId) -> bool {
-        self.throttled.0.load(Ordering::Relaxed)
+        self.replica.throttled.0.load(Ordering::Relaxed)
             && self.isr().is_some_and(|isr| !isr.contains(&follower))
     }
 
@@ -348,10 +350,5 @@ impl Partition {
 
     pub fn isr(&self) -> Option<Vec<BrokerId>> {
         self.with_leadership(|leadership, _| leadership.isr().to_vec())
-    }
-
-    /// The producers whose sequence numbers the log tracks.
-    pub fn active_producers(&self) -> Vec<ProducerDescription> {
-        self.log().active_producers()
     }
 }

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use bytes::Bytes;
 use ottla_common::clock::wall_time_ms;
-use ottla_metadata::image::{MetadataImage, PartitionImage};
+use ottla_metadata::image::MetadataImage;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_storage::error::{AppendError, StorageError};
 use ottla_storage::formats::leader_epochs::EpochEnd;
@@ -64,10 +64,10 @@ pub(crate) enum CopyError {
 #[derive(Default)]
 pub(super) struct Mirroring {
     /// The source's last known end offset; `i64::MAX` until a leader of a copy has learned it.
-    source_end_offset: AtomicI64,
+    pub source_end_offset: AtomicI64,
     /// The cut for the next leadership, with the leader epoch that has planned it. The lock also
     /// orders the appends of two fetchers while the source's leader changes.
-    planned: Mutex<Option<(i32, Cut)>>,
+    pub planned: Mutex<Option<(i32, Cut)>>,
 }
 
 impl Role {
@@ -107,40 +107,6 @@ impl Partition {
         self.role.read().leads_copy()
     }
 
-    pub(super) fn take_planned_cut(&self) -> Option<(i32, Cut)> {
-        self.mirroring.planned.lock().take()
-    }
-
-    /// Prepares the log for a leadership that copies.
-    pub(super) fn begin_to_copy(
-        &self,
-        state: &PartitionImage,
-        since_epoch: i32,
-    ) -> Result<(), StorageError> {
-        let planned = self.take_planned_cut();
-        if since_epoch == state.leader_epoch {
-            self.note_source_end(i64::MAX);
-        }
-        let log = self.log();
-        match planned.filter(|(at, _)| since_epoch <= *at && state.unclean_epoch > Some(*at)) {
-            Some((_, Cut::From(offset))) => {
-                self.note_cut(state.leader_epoch, offset);
-                log.truncate_to(offset)
-            }
-            Some((_, Cut::StartOver(offset))) => {
-                self.note_cut(state.leader_epoch, 0);
-                log.truncate_fully_and_start_at(offset)
-            }
-            None => self.forget_unused_epoch(),
-        }
-    }
-
-    /// Drops an epoch that this replica has led, without a write, before its topic became a mirror.
-    /// The source does not know it.
-    pub(super) fn forget_unused_epoch(&self) -> Result<(), StorageError> {
-        self.log().truncate_to(self.log().log_end_offset())
-    }
-
     /// Runs `act` if this broker leads the copy in `leader_epoch`, with its end at `end_offset`.
     fn copying<T>(
         &self,
@@ -149,7 +115,7 @@ impl Partition {
         act: impl FnOnce(&mut Option<(i32, Cut)>) -> Result<T, CopyError>,
     ) -> Result<T, CopyError> {
         let role = self.role.read();
-        let mut planned = self.mirroring.planned.lock();
+        let mut planned = self.replica.mirroring.planned.lock();
         let is_current = role.leader_epoch() == leader_epoch
             && role.leads_copy()
             && self.check_takes(&role, ACKS_ALL).is_ok()
@@ -166,11 +132,11 @@ impl Partition {
     ) -> Result<i64, CopyError> {
         let info = self.copying(leader_epoch, end_offset, |planned| {
             *planned = None;
-            Ok(self.append_watched(|log| log.append_as_follower(records, wall_time_ms()))?)
+            Ok(self.log().append_watched(|log| log.append_as_follower(records, wall_time_ms()))?)
         })?;
-        self.tell_followers(FollowerUpdate::MoreToSend);
-        if self.needs_disk() || info.flush_due {
-            self.request_flush();
+        self.watchers().tell_followers(FollowerUpdate::MoreToSend);
+        if self.replica.needs_disk() || info.flush_due {
+            self.log().request_flush();
         }
         self.advance();
         Ok(info.last_offset + 1)
@@ -184,13 +150,13 @@ impl Partition {
         offset: i64,
     ) -> Result<(), CopyError> {
         self.copying(leader_epoch, end_offset, |_| {
-            if self.log_start_offset() != end_offset || offset < end_offset {
+            if self.log().log_start_offset() != end_offset || offset < end_offset {
                 return Err(CopyError::Outdated);
             }
-            self.note_cut(leader_epoch, 0);
-            Ok(self.log().truncate_fully_and_start_at(offset)?)
+            self.log().note_cut(leader_epoch, 0);
+            Ok(self.log().local().truncate_fully_and_start_at(offset)?)
         })?;
-        self.tell_followers(FollowerUpdate::MoreToSend);
+        self.watchers().tell_followers(FollowerUpdate::MoreToSend);
         self.advance();
         Ok(())
     }
@@ -219,21 +185,12 @@ impl Partition {
     /// Whether this broker leads, and is certainly still registered.
     pub(crate) fn leads_with_lease(&self) -> bool {
         let Role::Leader { broker_epoch, .. } = &*self.role.read() else { return false };
-        (self.shared.lease)(*broker_epoch)
-    }
-
-    /// The largest timestamp in the log. It may wait for the disk.
-    pub(crate) fn largest_timestamp(&self) -> Option<i64> {
-        Some(self.log().offset_of_max_timestamp().ok()??.timestamp)
-    }
-
-    pub(crate) fn note_source_end(&self, offset: i64) {
-        self.mirroring.source_end_offset.store(offset, Ordering::Relaxed);
+        (self.replica.shared.lease)(*broker_epoch)
     }
 
     /// Where an epoch ends, as the leader tells its followers.
     pub(super) fn end_for_follower(&self, epoch: i32) -> Option<EpochEnd> {
-        let log = self.log();
+        let log = self.log().local();
         let end_of = |epoch| log.end_offset_for_leader_epoch(epoch);
         if !self.is_copy() {
             return end_of(epoch);
@@ -246,7 +203,8 @@ impl Partition {
         if !self.is_copy() {
             return false;
         }
-        let (log, latest) = (self.log(), self.log().latest_leader_epoch().unwrap_or(-1));
+        let (log, latest) =
+            (self.log().local(), self.log().local().latest_leader_epoch().unwrap_or(-1));
         let is_undecided = position.epoch < 0 || position.epoch >= latest;
         is_undecided && position.offset >= log.log_end_offset()
     }
@@ -257,8 +215,8 @@ impl Partition {
         if !self.is_copy() || epoch < 0 {
             return None;
         }
-        let latest = self.log().latest_leader_epoch().unwrap_or(-1);
-        let source_end_offset = self.mirroring.source_end_offset.load(Ordering::Relaxed);
+        let latest = self.log().local().latest_leader_epoch().unwrap_or(-1);
+        let source_end_offset = self.replica.mirroring.source_end_offset.load(Ordering::Relaxed);
         // The source may have led an epoch without a write, which would never be copied.
         let is_to_come = epoch > latest && self.log().log_end_offset() < source_end_offset;
         let end = if is_to_come {

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use ottla_common::clock::wall_time_ms;
 use ottla_metadata::limits::MOVED_SIZE_AT_ONCE;
-use ottla_storage::log::Log;
 use ottla_storage::log_manager::movements::CopyError;
 
 use super::Partition;
@@ -27,53 +26,39 @@ impl Partition {
     pub(crate) fn continue_move(self: &Arc<Self>) -> Result<MoveStep, CopyError> {
         let name = self.topic_partition();
         // The future log, as Kafka calls it, is the copy in the new directory.
-        let Some(future) = self.shared.logs.future(name) else { return Ok(MoveStep::CalledOff) };
-        let copied = future.catch_up_with(&self.log(), MOVED_SIZE_AT_ONCE, wall_time_ms())?;
+        let Some(future) = self.replica.shared.logs.future(name) else {
+            return Ok(MoveStep::CalledOff);
+        };
+        let copied =
+            future.catch_up_with(&self.log().local(), MOVED_SIZE_AT_ONCE, wall_time_ms())?;
         if copied > 0 {
             return Ok(MoveStep::Copied(copied));
         }
         // Leaves little to flush while appends are blocked.
         future.flush()?;
-        self.log().retire_journal_entries()?;
+        self.log().local().retire_journal_entries()?;
         // Blocks appends, which hold this lock for reading.
         let role = self.role.write();
-        let old = self.log();
+        let old = self.log().local();
         let left = old.bytes_between(future.log_end_offset(), old.log_end_offset());
         if left > MOVED_SIZE_AT_ONCE as u64 {
             return Ok(MoveStep::Copied(0));
         }
         while future.catch_up_with(&old, MOVED_SIZE_AT_ONCE, wall_time_ms())? > 0 {}
-        let replaced = self.shared.logs.replace_with_future(name, wall_time_ms());
-        // Even after an error, the copy may be the log that counts now.
-        let current = self.shared.logs.any_log(name).filter(|log| !Arc::ptr_eq(log, &old));
-        let is_another = current.is_some();
-        if let Some(log) = current {
-            self.listen_to(&log);
-            self.log.store(log);
+        let replaced = self.log().switch_to_future(|log| self.listen_to(log));
+        let is_another = !Arc::ptr_eq(&self.log().local(), &old);
+        if is_another {
             self.hold_tombstones(&role);
         }
         drop(role);
         if let Err(error) = replaced {
             if is_another {
-                self.disk_failed();
+                self.watchers().disk_failed();
             }
             return Err(error.into());
         }
         // Wakes the requests that wait for a flush of the old log.
         self.flushed();
         Ok(MoveStep::Done)
-    }
-
-    /// Runs `act` on the log, and once more if the log was replaced meanwhile.
-    pub(super) fn with_log<T, E>(&self, act: impl Fn(&Arc<Log>) -> Result<T, E>) -> Result<T, E> {
-        let log = self.log();
-        let result = act(&log);
-        if result.is_ok() || !log.is_closed() {
-            return result;
-        }
-        // The move holds this lock while it replaces the log.
-        drop(self.role.read());
-        let current = self.log();
-        if Arc::ptr_eq(&log, &current) { result } else { act(&current) }
     }
 }

@@ -7,30 +7,21 @@
 //!
 //! Records before the log's start may be in the bucket; its cache then takes the page cache's part.
 
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use ottla_common::tasks;
 use ottla_metadata::limits::BUCKET_WAIT_IN_SLOT;
 use ottla_protocol::error_code::ErrorCode;
-use ottla_protocol::record_batch::{BATCH_HEADER_SIZE, BatchHeader};
-use ottla_protocol::wire::{COPIED_SIZE_MAX, FileRegion, Records};
-use ottla_search::keys::Candidates;
-use ottla_storage::disk::client_delay::JobStep;
 use ottla_storage::disk::page_cache::cached_only;
 use ottla_storage::error::StorageError;
 use ottla_storage::log::Log;
-use ottla_storage::log::key_lookup::IndexShape;
-use ottla_storage::log::reader::{LogReadError, LogReadRequest};
+use ottla_storage::log::reader::LogReadError;
 
-use super::remote_reads::RemoteOutcome;
 use super::{Isolation, Partition, PartitionRead, ReadPurpose, ReadRefused, ReadRequest, Reader};
 use crate::replication::divergence::LogEnd;
+use crate::replication::unified_log::remote_part::RemoteOutcome;
 
-/// The most that a read of [`ReadPurpose::Headers`] returns. Each costs a system call.
-const HEADERS_MAX: usize = 8;
 /// A download may leave the cache before it is read, and a manifest may be replaced.
 const DOWNLOADS_PER_READ_MAX: usize = 4;
 
@@ -45,13 +36,13 @@ impl Partition {
             return Ok(read);
         }
         tokio::task::yield_now().await;
-        if self.is_remote(request.offset) {
-            self.load_remote(request).await?;
+        if self.log().is_remote(request.offset) {
+            self.remote_part().load_remote(request).await?;
             if let Some(read) = self.read_cached(request)? {
                 return Ok(read);
             }
         }
-        let slots = self.log().dir().read_slots();
+        let slots = self.log().local().dir().read_slots();
         // The thread holds the slot, since it keeps waiting if the client disconnects.
         let slot = slots.acquire_owned().await;
         let partition = Arc::clone(self);
@@ -63,7 +54,7 @@ impl Partition {
         let read = read?;
         // A follower's connection also carries new records, so its session has a pace of its own.
         if request.reader != Reader::Follower && matches!(request.purpose, ReadPurpose::Fetch(_)) {
-            let pause = self.pause_after_read(&read, took);
+            let pause = self.log().pause_after_read(&read, took);
             if !pause.is_zero() {
                 // With the slot, or the next reader would take the disk in its place.
                 tokio::time::sleep(pause).await;
@@ -72,18 +63,12 @@ impl Partition {
         Ok(read)
     }
 
-    /// How long to leave the disk to producers after a read of old records.
-    pub(crate) fn pause_after_read(&self, read: &PartitionRead, took: Duration) -> Duration {
-        let step = JobStep { took, bytes: read.records.len() as u64 };
-        self.log().dir().client_delay().pause_after_read(step, Instant::now())
-    }
-
     /// Returns `None` rather than wait for the disk.
     pub(crate) fn read_cached(
         self: &Arc<Self>,
         request: ReadRequest,
     ) -> Result<Option<PartitionRead>, ReadRefused> {
-        self.with_log(|log| cached_only(|| self.read_from(log, request)))
+        self.log().with_log(|log| cached_only(|| self.read_from(log, request)))
     }
 
     /// Waits for the disk and the bucket on the calling thread.
@@ -110,27 +95,15 @@ impl Partition {
         patience: &dyn Fn() -> Duration,
     ) -> Result<PartitionRead, ReadRefused> {
         for _ in 0..=DOWNLOADS_PER_READ_MAX {
-            match self.with_log(|log| self.read_from(log, request))? {
+            match self.log().with_log(|log| self.read_from(log, request))? {
                 Some(read) => return Ok(read),
-                None if self.is_remote(request.offset) => {
-                    self.load_remote_blocking(request, patience())?;
+                None if self.log().is_remote(request.offset) => {
+                    self.remote_part().load_remote_blocking(request, patience())?;
                 }
                 None => {}
             }
         }
         Err(ErrorCode::KafkaStorageError.into())
-    }
-
-    /// Where the key index has these hashes. Waits for the disk on the calling thread.
-    pub(crate) fn look_up_keys(&self, hashes: &[u64], offsets: Range<i64>) -> Candidates {
-        let found = self.log().look_up_keys(hashes, offsets.clone(), IndexShape::default());
-        // Afterwards, because of evictions meanwhile. The bucket has no key indexes.
-        match self.is_remote(offsets.start) {
-            true => {
-                Candidates::all(offsets.start..offsets.end.min(self.log().local_start_offset()))
-            }
-            false => found,
-        }
     }
 
     /// `None` if the read has missed the page cache and must not wait.
@@ -159,7 +132,7 @@ impl Partition {
         let mut read = PartitionRead {
             high_watermark,
             last_stable_offset,
-            log_start_offset: self.log_start_offset(),
+            log_start_offset: self.log().log_start_offset(),
             next_offset: offset,
             ..PartitionRead::default()
         };
@@ -168,7 +141,7 @@ impl Partition {
             if reader != Reader::Follower && self.is_ahead_of_copy(end) {
                 return Ok(Some(read));
             }
-            if reader == Reader::Follower && self.is_before_local(end) {
+            if reader == Reader::Follower && self.log().is_before_local(end) {
                 return Err(ErrorCode::OffsetMovedToTieredStorage.into());
             }
             read.diverging_epoch = self.divergence(end);
@@ -176,14 +149,14 @@ impl Partition {
                 return Ok(Some(read));
             }
         }
-        let filled = self.fill(&mut read, log, request, upper_bound);
+        let filled = self.log().fill(&mut read, log, request, upper_bound);
         // Afterwards: a read that meets an eviction finds the records behind the evicted ones.
         let local_start = log.local_start_offset();
-        let log_start_offset = self.start_with(log, local_start).unwrap_or(0);
+        let log_start_offset = self.log().start_with(log, local_start).unwrap_or(0);
         let code = ErrorCode::OffsetOutOfRange;
         let out_of_range = ReadRefused { code, high_watermark, log_start_offset };
         if (log_start_offset..local_start).contains(&offset) {
-            return match self.fill_remote(read, request)? {
+            return match self.remote_part().fill_remote(read, request)? {
                 RemoteOutcome::Read(read) => Ok(Some(read)),
                 RemoteOutcome::NotCached => Ok(None),
                 RemoteOutcome::ContinuesAt(offset) => {
@@ -210,7 +183,7 @@ impl Partition {
             }
             Err(LogReadError::Storage(error)) => {
                 if !log.is_closed() {
-                    let partition = &self.topic_partition;
+                    let partition = self.topic_partition();
                     tracing::error!(%partition, %error, "cannot read the log");
                 }
                 // Clients report CORRUPT_MESSAGE to the application, but retry a storage error.
@@ -223,67 +196,4 @@ impl Partition {
             }
         }
     }
-
-    /// Puts the records and their aborted transactions into `read`.
-    fn fill(
-        &self,
-        read: &mut PartitionRead,
-        log: &Log,
-        request: ReadRequest,
-        upper_bound: i64,
-    ) -> Result<(), LogReadError> {
-        let ReadRequest { offset, end_offset, max_bytes, min_one_batch, reader, purpose } = request;
-        let mut wanted = LogReadRequest { offset, max_bytes, min_one_batch, upper_bound };
-        if end_offset < upper_bound {
-            // Finds the last batch by the index, so that no more is copied than is needed.
-            let offset = offset.max(end_offset - 1);
-            let last = log.read(LogReadRequest {
-                offset,
-                max_bytes: 0,
-                min_one_batch: true,
-                upper_bound,
-            })?;
-            wanted.upper_bound = last.region.map_or(upper_bound, |_| last.next_offset);
-        }
-        let found = if reader == Reader::Consumer(Isolation::ReadCommitted) {
-            let found = log.read_committed(wanted)?;
-            let aborted = found.aborted.iter().map(|txn| (txn.producer_id, txn.first_offset));
-            read.aborted = Some(aborted.collect());
-            found.read
-        } else {
-            log.read(wanted)?
-        };
-        read.records = match (found.region, purpose) {
-            // Copying small regions is cheaper than sending from the file, and keeps few files open
-            // for a reply with many partitions.
-            (Some(region), ReadPurpose::Fetch(_)) if region.length > COPIED_SIZE_MAX => {
-                log.cache_region(&region)?;
-                Records::File(region)
-            }
-            (Some(region), ReadPurpose::Headers) => headers(log, region)?.into(),
-            (Some(region), _) => log.copy_region(&region)?.into(),
-            // The reader is at the end of the committed records, but more have been appended: flush
-            // them, so that they can be committed.
-            (None, ReadPurpose::Fetch(_)) if offset < log.log_end_offset() => {
-                self.request_flush();
-                Records::default()
-            }
-            (None, _) => Records::default(),
-        };
-        read.next_offset = found.next_offset;
-        Ok(())
-    }
-}
-
-fn headers(log: &Log, region: FileRegion) -> Result<Bytes, StorageError> {
-    let end = region.position + region.length as u64;
-    let mut next = FileRegion { length: BATCH_HEADER_SIZE, ..region };
-    let mut headers = Vec::new();
-    while next.position < end && headers.len() < HEADERS_MAX * BATCH_HEADER_SIZE {
-        let bytes = log.copy_region(&next)?;
-        let Ok(header) = BatchHeader::parse(&bytes) else { break };
-        headers.extend_from_slice(&bytes);
-        next.position += header.size_bytes() as u64;
-    }
-    Ok(headers.into())
 }

@@ -1,16 +1,13 @@
 //! What readers need besides records ([`reader`](super::reader)): checks of the role, offset
 //! lookups, and the notifications that wake waiting fetches.
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
-use ottla_common::types::BrokerId;
 use ottla_protocol::error_code::ErrorCode;
-use ottla_storage::disk::page_cache::cached_only;
 use ottla_storage::formats::leader_epochs::EpochEnd;
 
 use super::{Isolation, Partition, Reader, Role, TimestampedOffset, check_epoch};
 use crate::replication::divergence::{LogEnd, divergence, is_prefix};
-use crate::replication::follower_session::{FollowerSession, FollowerUpdate, Key};
 use crate::replication::leadership::succession::LeadershipStatus;
 use crate::replication::outcome;
 use crate::replication::waiting::FetchWaiter;
@@ -36,7 +33,7 @@ impl Partition {
     pub(crate) fn upper_bound(&self, reader: Reader) -> i64 {
         match reader {
             Reader::Consumer(Isolation::ReadUncommitted) => self.high_watermark(),
-            Reader::Consumer(Isolation::ReadCommitted) => self.last_stable_offset(),
+            Reader::Consumer(Isolation::ReadCommitted) => self.log().last_stable_offset(),
             Reader::Follower => self.log().log_end_offset(),
         }
     }
@@ -50,7 +47,7 @@ impl Partition {
     /// Whether a follower's log with this end is a prefix of this log.
     pub(crate) fn has_prefix(&self, end: LogEnd) -> bool {
         let log_end_offset = self.log().log_end_offset();
-        !self.is_before_local(end)
+        !self.log().is_before_local(end)
             && is_prefix(end, log_end_offset, |epoch| self.end_for_follower(epoch))
     }
 
@@ -61,66 +58,15 @@ impl Partition {
             return 0;
         }
         // The index cannot resolve small ranges, but there is something to read.
-        self.bytes_between(offset, upper_bound).max(1)
-    }
-
-    /// Estimates the bytes between two offsets. Does not wait for the disk: a segment whose index
-    /// is not in the page cache counts whole.
-    pub(crate) fn bytes_between(&self, offset: i64, end_offset: i64) -> u64 {
-        self.remote_bytes_from(offset)
-            + cached_only(|| self.log().bytes_between(offset, end_offset))
+        self.log().bytes_between(offset, upper_bound).max(1)
     }
 
     /// Wakes `waiter` when consumers can read more, until it is dropped.
     pub fn watch(&self, waiter: &mut FetchWaiter) {
-        waiter.register(&self.waiters);
+        waiter.register(self.watchers().waiters());
         // Records that no producer waits for may be uncommitted only for lack of a flush.
         if self.log().log_end_offset() > self.high_watermark() {
-            self.request_flush();
-        }
-    }
-
-    /// Marks the partition in a follower's session when there is more to send, until the session
-    /// ends.
-    pub(crate) fn watch_as_leader(&self, session: &Arc<FollowerSession>, key: Key) {
-        let mut watching = self.watching.lock();
-        let is_known = watching
-            .iter()
-            .any(|(known, at)| *at == key && std::ptr::eq(known.as_ptr(), Arc::as_ptr(session)));
-        if !is_known {
-            watching.retain(|(known, _)| known.strong_count() > 0);
-            watching.push((Arc::downgrade(session), key));
-        }
-    }
-
-    pub(crate) fn unwatch(&self, session: &Arc<FollowerSession>, key: Key) {
-        let is_same =
-            |known: &Weak<FollowerSession>| std::ptr::eq(known.as_ptr(), Arc::as_ptr(session));
-        self.watching.lock().retain(|(known, at)| !(*at == key && is_same(known)));
-    }
-
-    /// Marks this partition in the followers' fetch sessions. `MoreCommitted` does not end the
-    /// wait of a fetch.
-    pub(super) fn tell_followers(&self, news: FollowerUpdate) {
-        for (session, key) in self.watching.lock().iter() {
-            match (session.upgrade(), news) {
-                (Some(session), FollowerUpdate::MoreToSend) => session.mark(*key),
-                (Some(session), FollowerUpdate::MoreCommitted) => session.mark_committed(*key),
-                (Some(session), FollowerUpdate::CannotCommit) => session.hurry(*key),
-                (None, _) => {}
-            }
-        }
-    }
-
-    /// Makes the given followers report their positions again; normally they send only changes.
-    pub(super) fn ask_again(&self, followers: &[BrokerId]) {
-        if followers.is_empty() {
-            return;
-        }
-        for (session, key) in self.watching.lock().iter() {
-            if let Some(session) = session.upgrade().filter(|s| followers.contains(&s.follower())) {
-                session.ask_again(*key);
-            }
+            self.log().request_flush();
         }
     }
 
@@ -130,7 +76,7 @@ impl Partition {
         self: &Arc<Self>,
         timestamp: i64,
     ) -> Result<Option<TimestampedOffset>, ErrorCode> {
-        let log = self.log();
+        let log = self.log().local();
         let at = |offset, leader_epoch: Option<i32>| {
             let leader_epoch = leader_epoch.unwrap_or(-1);
             Ok(Some(TimestampedOffset { offset, timestamp: -1, leader_epoch }))
@@ -138,17 +84,17 @@ impl Partition {
         match timestamp {
             outcome::LATEST => at(log.log_end_offset(), Some(self.leader_epoch())),
             outcome::EARLIEST => {
-                let start = self.known_start().ok_or(ErrorCode::OffsetNotAvailable)?;
-                at(start, self.epoch_at(start))
+                let start = self.log().known_start().ok_or(ErrorCode::OffsetNotAvailable)?;
+                at(start, self.remote_part().epoch_at(start))
             }
             outcome::EARLIEST_LOCAL => {
-                let start = log.local_start_offset().max(self.log_start_offset());
-                at(start, self.epoch_at(start))
+                let start = log.local_start_offset().max(self.log().log_start_offset());
+                at(start, self.remote_part().epoch_at(start))
             }
-            outcome::MAX_TIMESTAMP | 0.. => self.search_time(timestamp),
+            outcome::MAX_TIMESTAMP | 0.. => self.remote_part().search_time(timestamp),
             ..0 => {
-                let offset = self.tiered_offset(timestamp);
-                offset.map_or(Ok(None), |offset| at(offset, self.epoch_at(offset)))
+                let offset = self.remote_part().tiered_offset(timestamp);
+                offset.map_or(Ok(None), |offset| at(offset, self.remote_part().epoch_at(offset)))
             }
         }
     }
@@ -165,7 +111,7 @@ impl Partition {
         }
         let end = match isolation {
             Isolation::ReadUncommitted => self.high_watermark(),
-            Isolation::ReadCommitted => self.last_stable_offset(),
+            Isolation::ReadCommitted => self.log().last_stable_offset(),
         };
         // After an election, the new leader's high watermark may lag behind what earlier leaders
         // committed. Returning it would make the end offset go backwards (KIP-207).
@@ -179,21 +125,22 @@ impl Partition {
             outcome::LATEST if !is_settled => return Err(ErrorCode::OffsetNotAvailable),
             // The next records of a mirror will not be of its own leader epoch.
             outcome::LATEST if self.is_copy() => {
-                return Ok(Some(at(end, self.log().leader_epoch_for_offset(end - 1))));
+                return Ok(Some(at(end, self.log().local().leader_epoch_for_offset(end - 1))));
             }
             outcome::LATEST => return Ok(Some(at(end, Some(self.leader_epoch())))),
             outcome::EARLIEST => {
-                let start = self.known_start().ok_or(ErrorCode::OffsetNotAvailable)?;
-                return Ok(Some(at(start, self.epoch_at(start))));
+                let start = self.log().known_start().ok_or(ErrorCode::OffsetNotAvailable)?;
+                return Ok(Some(at(start, self.remote_part().epoch_at(start))));
             }
             outcome::EARLIEST_LOCAL => {
-                let start = self.log().local_start_offset().max(self.log_start_offset());
-                return Ok(Some(at(start, self.epoch_at(start))));
+                let start =
+                    self.log().local().local_start_offset().max(self.log().log_start_offset());
+                return Ok(Some(at(start, self.remote_part().epoch_at(start))));
             }
-            outcome::MAX_TIMESTAMP | 0.. => self.search_time(timestamp)?,
+            outcome::MAX_TIMESTAMP | 0.. => self.remote_part().search_time(timestamp)?,
             ..0 => {
-                let offset = self.tiered_offset(timestamp);
-                return Ok(offset.map(|offset| at(offset, self.epoch_at(offset))));
+                let offset = self.remote_part().tiered_offset(timestamp);
+                return Ok(offset.map(|offset| at(offset, self.remote_part().epoch_at(offset))));
             }
         };
         let found = found.filter(|found| found.offset < end);
@@ -201,16 +148,6 @@ impl Partition {
             return Err(ErrorCode::OffsetNotAvailable);
         }
         Ok(found)
-    }
-
-    /// The last offset that is uploaded (-5), or the first that is not (-6), of a tiered topic.
-    fn tiered_offset(&self, timestamp: i64) -> Option<i64> {
-        let start = self.known_start().filter(|_| self.tiering().is_enabled)?;
-        let end = self.pointer().map_or(start, |pointer| pointer.end_offset.max(start));
-        match timestamp {
-            outcome::LATEST_TIERED => (end > start).then_some(end - 1),
-            _ => Some(end),
-        }
     }
 
     fn has_caught_up_with_its_epoch(&self) -> bool {
@@ -228,18 +165,12 @@ impl Partition {
         &self,
         leader_epoch: i32,
     ) -> Result<Option<EpochEnd>, ErrorCode> {
-        if let Some(end) = self.end_of_evicted_epoch(leader_epoch) {
+        if let Some(end) = self.remote_part().end_of_evicted_epoch(leader_epoch) {
             return Ok(Some(end));
         }
         Ok(self
             .open_epoch_of_copy(leader_epoch)
             .transpose()?
-            .or_else(|| self.end_of_epoch(leader_epoch)))
-    }
-
-    /// The log's largest leader epoch that is not above `leader_epoch`, and its end offset;
-    /// `None` for an epoch after the latest one.
-    pub(crate) fn end_of_epoch(&self, leader_epoch: i32) -> Option<EpochEnd> {
-        self.log().end_offset_for_leader_epoch(leader_epoch)
+            .or_else(|| self.log().end_of_epoch(leader_epoch)))
     }
 }

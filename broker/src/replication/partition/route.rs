@@ -17,7 +17,7 @@ pub(crate) enum Route {
 
 impl Partition {
     pub(crate) fn route(&self, image: &MetadataImage, is_transactional: bool) -> Route {
-        let name = &self.topic_partition.topic;
+        let name = &self.topic_partition().topic;
         let Some(mirror) = image.mirrors.topic(name).filter(|mirror| !mirror.state.is_open())
         else {
             return Route::Append;

@@ -2,6 +2,7 @@
 //! their markers.
 
 use ottla_common::clock::wall_time_ms;
+use ottla_common::verification::Verification;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::record_batch::BatchHeader;
 use ottla_protocol::records::{BatchOptions, EndTransactionMarker};
@@ -10,7 +11,6 @@ use ottla_storage::log::{AppendOrigin, ProducerDescription};
 
 use super::{
     ACKS_ALL, AppendRefused, AppendRequest, Appended, FirstWrite, Partition, TransactionMarker,
-    Verification,
 };
 use crate::replication::divergence::LogEnd;
 
@@ -54,8 +54,8 @@ impl Partition {
     fn plan_write(&self, write: PlannedWrite) -> Result<FirstWrite, AppendRefused> {
         // Held as in an append: a new leadership forgets the guards of earlier ones.
         let role = self.role.read();
-        let log = self.log();
-        let log_start_offset = self.log_start_offset();
+        let log = self.log().local();
+        let log_start_offset = self.log().log_start_offset();
         self.check_takes(&role, ACKS_ALL)
             .map_err(|code| AppendRefused::new(code, log_start_offset))?;
         log.first_write(&write)
@@ -84,7 +84,7 @@ impl Partition {
             self.check_takes(&role, ACKS_ALL)?;
             role.leader_epoch()
         };
-        let log = self.log();
+        let log = self.log().local();
         let before = log.end_offset_for_leader_epoch(began_before_epoch.saturating_sub(1));
         let limit = before.map_or(i64::MAX, |end| end.end_offset);
         let is_open = log.active_producers().iter().any(|producer| {
@@ -95,18 +95,18 @@ impl Partition {
             return Ok(None);
         }
         let end_offset = log.log_end_offset();
-        self.flush_tail();
+        self.replica.flush_tail();
         Ok(Some(LogEnd { offset: end_offset, epoch: leader_epoch }))
     }
 
     /// As the first leader of logs from the trash whose markers are lost, aborts their open
     /// transactions. The next commit of the same producer would make their records visible.
     pub(crate) fn abort_open_transactions(&self) {
-        let producers = self.log().active_producers().into_iter();
+        let producers = self.log().local().active_producers().into_iter();
         for open in producers.filter(|it| it.current_txn_start_offset >= 0 && self.is_leader()) {
             let is_aborted = self.abort(&open).is_ok();
             tracing::warn!(
-                partition = %self.topic_partition, producer_id = open.producer_id, is_aborted,
+                partition = %self.topic_partition(), producer_id = open.producer_id, is_aborted,
                 "aborting a transaction that was open when its topic was deleted"
             );
         }
@@ -139,7 +139,7 @@ impl Partition {
         let options = BatchOptions { producer_id, producer_epoch, ..BatchOptions::default() };
         let records = record.batch(options, wall_time_ms()).map_err(|error| AppendRefused {
             message: Some(error.to_string()),
-            ..AppendRefused::new(ErrorCode::UnknownServerError, self.log_start_offset())
+            ..AppendRefused::new(ErrorCode::UnknownServerError, self.log().log_start_offset())
         })?;
         let verification = Verification::NotNeeded;
         let request = AppendRequest { records, acks, verification, may_reuse_sequence: false };
@@ -223,7 +223,7 @@ mod tests {
         assert_eq!(ask(&partition, &batch(1)), Ok(FirstWrite::Open));
         assert_eq!(partition.first_write_of(7, 0, true), Ok(FirstWrite::Open));
         append(&partition, batch(1), None).unwrap();
-        let figures = |now_ms| partition.log().producer_figures(now_ms, 1000);
+        let figures = |now_ms| partition.log().local().producer_figures(now_ms, 1000);
         assert_eq!((figures(0).open_transactions, figures(0).producers), (1, 1));
         assert!(figures(1002).has_late_transaction && !figures(1001).has_late_transaction);
     }

@@ -62,7 +62,7 @@ fn filled(logs: &Arc<LogManager>, topic: &str) -> Arc<Partition> {
         builder.append(1, None, Some(b"v"), &[]).unwrap();
         partition.append_own(builder.build().unwrap(), 0, Verification::NotNeeded).unwrap();
     }
-    partition.log().flush().unwrap();
+    partition.log().local().flush().unwrap();
     partition
 }
 
@@ -101,7 +101,7 @@ async fn a_read_that_waits_for_the_disk_holds_up_nothing_else() {
 
     assert_eq!(warm.read(fetch_from(2)).await.unwrap().next_offset, 2 * BATCHES);
     // The read holds neither the log's lock nor the role's.
-    append_one(&cold.log());
+    append_one(&cold.log().local());
     cold.apply(&led_here(), Some(BrokerEpoch(0))).unwrap();
     assert!(!reading.is_finished());
 
@@ -109,7 +109,7 @@ async fn a_read_that_waits_for_the_disk_holds_up_nothing_else() {
     let read = reading.await.unwrap().unwrap();
     assert_eq!(read.next_offset, 2 * BATCHES);
     assert!(matches!(read.records, Records::File(_)), "a fetch is sent from the file");
-    assert_eq!(cold.figures().dir.offline_reason(), None, "a miss is no failure of the disk");
+    assert_eq!(cold.log().figures().dir.offline_reason(), None, "a miss is no failure of the disk");
 }
 
 #[tokio::test]
@@ -124,7 +124,7 @@ async fn records_that_the_kernel_has_dropped_are_read_again() {
     assert!(partition.read(records_from(0)).await.unwrap().bytes() == expected);
     platform().reconcile_cache(&region.file).unwrap();
     assert_eq!(partition.read(fetch_from(0)).await.unwrap().records.len(), expected.len());
-    assert_eq!(partition.figures().dir.offline_reason(), None);
+    assert_eq!(partition.log().figures().dir.offline_reason(), None);
 }
 
 #[test]

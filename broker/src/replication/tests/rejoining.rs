@@ -85,7 +85,7 @@ fn a_follower_that_was_ahead_is_asked_again_once_the_leader_has_the_same_records
     let session = FollowerSession::new(FOLLOWER, 7);
     report(&partition, ahead);
     list(&partition, &session, ahead);
-    append_one(&partition.log());
+    append_one(&partition.log().local());
     assert_eq!(error(&session), Some(ErrorCode::ReplicaNotAvailable));
 }
 
@@ -94,13 +94,13 @@ fn a_former_leader_flushes_the_records_that_nobody_waited_for() {
     let folder = ottla_testing::folder();
     let partition = followed(&folder);
     partition.apply(&led_for_two(), Some(BrokerEpoch(0))).unwrap();
-    append_one(&partition.log());
+    append_one(&partition.log().local());
     let moved = PartitionImage { leader: Some(FOLLOWER), leader_epoch: 1, ..led_for_two() };
     partition.apply(&moved, Some(BrokerEpoch(0))).unwrap();
     let (flushed, signals) = std::sync::mpsc::channel();
-    partition.on_flushed(Some(Arc::new(move || flushed.send(()).unwrap_or_default())));
-    partition.flush_tail();
-    while partition.follow_position().ends.flushed_offset < 1 {
+    partition.watchers().on_flushed(Some(Arc::new(move || flushed.send(()).unwrap_or_default())));
+    partition.replica().flush_tail();
+    while partition.replica().follow_position().ends.flushed_offset < 1 {
         signals.recv_timeout(Duration::from_secs(60)).expect("no flush");
     }
 }

@@ -49,8 +49,8 @@ fn a_new_leader_recognises_a_retried_batch_that_it_replicated_as_a_follower() {
         .apply(&PartitionImage { leader_epoch: 1, ..both_in_sync() }, Some(BrokerEpoch(0)))
         .unwrap();
     let retried = produce(&partition, 0);
-    assert_eq!((retried.base_offset, partition.log_end_offset()), (0, 1));
-    assert_eq!((produce(&partition, 1).base_offset, partition.log_end_offset()), (1, 2));
+    assert_eq!((retried.base_offset, partition.log().log_end_offset()), (0, 1));
+    assert_eq!((produce(&partition, 1).base_offset, partition.log().log_end_offset()), (1, 2));
 }
 
 #[tokio::test]
@@ -65,12 +65,12 @@ async fn a_retry_after_a_timeout_with_a_paused_follower_is_appended_once() {
 
     let retried = produce(&partition, 0);
     let (end_offset, leader_epoch) = (retried.last_offset + 1, retried.leader_epoch);
-    assert_eq!((retried.base_offset, partition.log_end_offset()), (0, 1));
+    assert_eq!((retried.base_offset, partition.log().log_end_offset()), (0, 1));
     // The retry, too, is acknowledged only when the follower has the batch.
     let timed_out = partition.committed(end_offset, leader_epoch, Instant::now()).await;
     assert_eq!(timed_out, Err(ErrorCode::RequestTimedOut));
     let goes_on = async {
-        partition.log().flush().unwrap();
+        partition.log().local().flush().unwrap();
         let position = FollowerPosition {
             cleaned_offset: 0,
             follower: (OTHER, BrokerEpoch(1)),
@@ -84,7 +84,7 @@ async fn a_retry_after_a_timeout_with_a_paused_follower_is_appended_once() {
     };
     let committed = partition.committed(end_offset, leader_epoch, soon());
     let (committed, ()) = tokio::join!(committed, goes_on);
-    assert_eq!((committed, partition.log_end_offset()), (Ok(()), 1));
+    assert_eq!((committed, partition.log().log_end_offset()), (Ok(()), 1));
 }
 
 #[test]
@@ -105,5 +105,5 @@ fn a_follower_that_cannot_append_still_deletes_what_its_leader_has_deleted() {
     refused[7] = 1;
     *refused.last_mut().unwrap() ^= 1;
     assert!(partition.append_fetched(fetched(refused.into(), 1)).is_err());
-    assert_eq!((partition.log_start_offset(), partition.log_end_offset()), (1, 1));
+    assert_eq!((partition.log().log_start_offset(), partition.log().log_end_offset()), (1, 1));
 }

@@ -8,7 +8,7 @@ use super::*;
 fn what_is_known_of_other_replicas_ends_with_the_role() {
     let folder = ottla_testing::folder();
     let partition = followed(&folder);
-    let cleaned_elsewhere = || partition.log().offsets().cleaned_elsewhere;
+    let cleaned_elsewhere = || partition.log().local().offsets().cleaned_elsewhere;
     assert_eq!(cleaned_elsewhere(), 0, "the metadata may not have arrived yet");
     partition.apply(&led_here(), Some(BrokerEpoch(0))).unwrap();
     assert_eq!(cleaned_elsewhere(), i64::MAX, "there is no other replica");
@@ -29,7 +29,7 @@ fn an_old_compacted_copy_is_not_continued_by_a_new_assignment() {
     {
         let folder = ottla_testing::folder();
         let partition = followed(&folder);
-        let log = partition.log();
+        let log = partition.log().local();
         append_one(&log);
         log.set_config(Arc::new(LogConfig { cleanup_compact: true, ..LogConfig::default() }));
         if is_old {

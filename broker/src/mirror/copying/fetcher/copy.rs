@@ -145,7 +145,7 @@ impl PartitionCopy {
     }
 
     fn end(&self) -> LogEnd {
-        let log = self.assigned.partition.figures();
+        let log = self.assigned.partition.log().figures();
         LogEnd { offset: log.offsets.end, epoch: log.latest_leader_epoch.unwrap_or(-1) }
     }
 
@@ -176,7 +176,7 @@ impl PartitionCopy {
                 "the source's leader epoch {source_epoch} is below that of copied records"
             )));
         }
-        match rules::diverges_at(end, answer, |epoch| partition.end_of_epoch(epoch)) {
+        match rules::diverges_at(end, answer, |epoch| partition.log().end_of_epoch(epoch)) {
             Some(offset) => Err(self.contradicted(end.offset, Cut::From(offset))),
             None => {
                 self.offset = Some(end.offset);
@@ -191,7 +191,7 @@ impl PartitionCopy {
         let (reason, first_offset) = match cut {
             Cut::From(offset) => (StopReason::Truncated { offset }, offset),
             Cut::StartOver(source_start_offset) => {
-                (StopReason::Gap { source_start_offset }, partition.log_start_offset())
+                (StopReason::Gap { source_start_offset }, partition.log().log_start_offset())
             }
         };
         if !may_cut {
@@ -208,7 +208,7 @@ impl PartitionCopy {
         let Assigned { partition, source_epoch, source_id, .. } = &self.assigned;
         let offset = self.offset.filter(|_| self.retry_at.is_none_or(|at| at <= now))?;
         let is_far_ahead = self.has_appended
-            && partition.bytes_between(partition.high_watermark(), offset)
+            && partition.log().bytes_between(partition.high_watermark(), offset)
                 > MIRROR_UNCOMMITTED_SIZE_MAX;
         let position = FetchPosition {
             topic_id: *source_id,
@@ -232,7 +232,7 @@ impl PartitionCopy {
             return Err(ErrorCode::from_code(data.error_code).into());
         }
         progress.saw(Some(data.log_start_offset).filter(|start| *start >= 0), data.high_watermark);
-        partition.note_source_end(data.high_watermark);
+        partition.replica().note_source_end(data.high_watermark);
         let records = match data.records {
             Some(Records::Bytes(bytes)) => bytes,
             _ => Bytes::new(),
@@ -245,7 +245,7 @@ impl PartitionCopy {
         };
         let new = prepare(records, LogEnd { offset, ..self.end() }, *leader_epoch);
         let new = new.map_err(|error| invalid(error.to_string()))?;
-        if partition.log_start_offset() >= offset {
+        if partition.log().log_start_offset() >= offset {
             progress.start_over(wall_time_ms());
         } else if new.have_gaps(offset) && self.is_outdated(local) {
             return Err(CopyFailure::Found(Finding::Stop(StopReason::Outdated)));
@@ -279,7 +279,7 @@ impl PartitionCopy {
             return false;
         };
         let covered_at_ms = progress.covered_at_ms(|| {
-            let newest_ms = tasks::block_in_place(|| partition.largest_timestamp());
+            let newest_ms = tasks::block_in_place(|| partition.log().largest_timestamp());
             newest_ms.unwrap_or(0).min(wall_time_ms()).max(mirror.since_ms)
         });
         // An operator accepts the risk for all that the source has at that moment.
@@ -299,7 +299,8 @@ impl PartitionCopy {
             self.has_appended = partition.high_watermark() < offset;
         }
         let start = progress.source()?.start.filter(|_| *follows_start)?;
-        let is_due = start > partition.log_start_offset() && start <= partition.high_watermark();
+        let is_due =
+            start > partition.log().log_start_offset() && start <= partition.high_watermark();
         is_due.then(|| (Arc::clone(partition), start))
     }
 

@@ -1,0 +1,140 @@
+//! Prepares a replica's log for a new role. All of it runs while the role is locked for writing.
+
+use ottla_bucket::rules;
+use ottla_common::clock::wall_time_ms;
+use ottla_common::verification::Verification;
+use ottla_metadata::image::PartitionImage;
+use ottla_protocol::records::{BatchOptions, EndTransactionMarker};
+use ottla_storage::error::{AppendError, StorageError};
+use ottla_storage::log::tier::ProducerSeed;
+use ottla_storage::log::{AppendOrigin, LeaderAppend};
+use tracing::{info, warn};
+
+use super::mirroring::Cut;
+use super::replica::Replica;
+
+impl Replica {
+    /// As a leadership begins: starts the log over at the bucket's end if the bucket wins.
+    pub(super) fn yield_to_bucket(&self, leader_epoch: i32) -> Result<(), StorageError> {
+        let log = self.log.local();
+        let state = self.log.tier().state(leader_epoch, self.unclean_epoch());
+        let pointer = self.log.pointer().filter(|_| self.remote_part.attached().is_some());
+        let Some(pointer) = pointer.filter(|_| state.cut.is_none()) else { return Ok(()) };
+        let replaces_all =
+            log.has_lost_all() && pointer.has_records() && pointer.end_offset >= state.end;
+        if !replaces_all && !rules::bucket_wins(&pointer, &state, &self.log.tier().leader_epochs())
+        {
+            return Ok(());
+        }
+        let (partition, offset) = (self.log.topic_partition(), pointer.end_offset);
+        match state.start < state.end {
+            true => {
+                warn!(%partition, offset, "the log lacks records of the bucket: continuing there")
+            }
+            false => info!(%partition, offset, "continuing behind the records in the bucket"),
+        }
+        let mut producers = ProducerSeed::default();
+        for open in &pointer.unended {
+            producers.add_open(open.producer_id, open.producer_epoch, open.first_offset);
+        }
+        self.log.note_leader_start(0);
+        log.continue_at(offset, pointer.last_epoch, producers)
+    }
+
+    /// As a leadership begins: ends the transactions whose markers were lost with other replicas.
+    /// Their coordinators have finished with them.
+    pub(super) fn end_uploaded_transactions(&self, leader_epoch: i32) -> Result<(), StorageError> {
+        let Some(pointer) = self.log.pointer().filter(|pointer| !pointer.unended.is_empty()) else {
+            return Ok(());
+        };
+        let (log, now_ms) = (self.log.local(), wall_time_ms());
+        for open in log.active_producers() {
+            let is_uploaded = (0..pointer.end_offset).contains(&open.current_txn_start_offset);
+            let decided = pointer.unended.iter().find(|it| it.producer_id == open.producer_id);
+            let Some(decided) = decided.filter(|_| is_uploaded) else { continue };
+            let (producer_id, producer_epoch) = (open.producer_id, open.producer_epoch);
+            let options = BatchOptions { producer_id, producer_epoch, ..BatchOptions::default() };
+            let coordinator_epoch = open.coordinator_epoch.max(0);
+            let marker = EndTransactionMarker { commit: !decided.is_aborted, coordinator_epoch };
+            let origin = AppendOrigin::Marker { transaction_version: 0 };
+            let verification = Verification::NotNeeded;
+            let append = LeaderAppend {
+                leader_epoch,
+                origin,
+                now_ms,
+                verification,
+                may_reuse_sequence: false,
+            };
+            let Ok(batch) = marker.batch(options, now_ms) else { continue };
+            match log.append_as_leader(batch, append) {
+                Ok(_) => {}
+                Err(AppendError::Storage(error)) => return Err(error),
+                Err(error) => warn!(producer_id, %error, "cannot end a transaction of the bucket"),
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn take_planned_cut(&self) -> Option<(i32, Cut)> {
+        self.mirroring.planned.lock().take()
+    }
+
+    /// Prepares the log for a leadership that copies.
+    pub(super) fn begin_to_copy(
+        &self,
+        state: &PartitionImage,
+        since_epoch: i32,
+    ) -> Result<(), StorageError> {
+        let planned = self.take_planned_cut();
+        if since_epoch == state.leader_epoch {
+            self.note_source_end(i64::MAX);
+        }
+        let log = self.log.local();
+        match planned.filter(|(at, _)| since_epoch <= *at && state.unclean_epoch > Some(*at)) {
+            Some((_, Cut::From(offset))) => {
+                self.log.note_cut(state.leader_epoch, offset);
+                log.truncate_to(offset)
+            }
+            Some((_, Cut::StartOver(offset))) => {
+                self.log.note_cut(state.leader_epoch, 0);
+                log.truncate_fully_and_start_at(offset)
+            }
+            None => self.forget_unused_epoch(),
+        }
+    }
+
+    /// Drops an epoch that this replica has led, without a write, before its topic became a mirror.
+    /// The source does not know it.
+    pub(super) fn forget_unused_epoch(&self) -> Result<(), StorageError> {
+        self.log.local().truncate_to(self.log.log_end_offset())
+    }
+
+    /// Empties a log that is left from an earlier assignment to this broker. The other replicas did
+    /// not wait for it while it was not assigned.
+    pub(super) fn drop_outdated_copy(&self, state: &PartitionImage) -> Result<(), StorageError> {
+        let (id, log) = (self.shared.broker_id, self.log.local());
+        let is_new = state.adding.contains(&id)
+            && !state.isr.contains(&id)
+            && !state.elr.contains(&id)
+            && state.leader.is_some_and(|leader| leader != id);
+        if !is_new || !log.may_lack_tombstones(wall_time_ms()) {
+            return Ok(());
+        }
+        warn!(
+            partition = %self.log.topic_partition(),
+            "this broker's old copy is older than delete.retention.ms and may hold deleted keys: \
+             copying the partition from its leader"
+        );
+        log.truncate_fully_and_start_at(log.offsets().start)
+    }
+
+    /// Whether a replica has to wait before it takes this state. `begins` says that it would begin
+    /// to lead.
+    pub(super) fn waits_for_backup(&self, state: &PartitionImage, begins: bool) -> bool {
+        let remote = self.remote_part.attached().filter(|_| begins);
+        let is_unclean = remote.is_some() && self.is_newly_unclean();
+        let waits = self.handover.decide_wait(remote.map(|_| state.leader_epoch), is_unclean);
+        remote.filter(|_| waits).inspect(|remote| remote.awaited.notify_one());
+        waits
+    }
+}

@@ -1,0 +1,197 @@
+//! What a replica has in every role. It cannot reach the role, so its methods are safe to call
+//! while that is locked.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicUsize, Ordering};
+
+use arc_swap::ArcSwap;
+use ottla_bucket::rules;
+use ottla_common::cluster_tree::RemoteLog;
+use ottla_metadata::limits::UNFLUSHED_SIZE_MAX;
+
+use super::Shared;
+use super::handover::Handover;
+use super::mirroring::Mirroring;
+use crate::replication::follower_session::FollowerUpdate;
+use crate::replication::leadership::Ends;
+use crate::replication::settings::{Durability, PartitionSettings};
+use crate::replication::unified_log::UnifiedLog;
+use crate::replication::unified_log::remote_part::RemotePart;
+use crate::replication::watchers::Watchers;
+
+pub struct Replica {
+    pub(super) shared: Arc<Shared>,
+    pub(super) log: Arc<UnifiedLog>,
+    pub(super) remote_part: Arc<RemotePart>,
+    pub(super) watchers: Watchers,
+    pub(super) handover: Handover,
+    pub(super) settings: ArcSwap<PartitionSettings>,
+    /// Whether this replica is throttled (as leader, as follower) while the follower is not in
+    /// sync.
+    pub(super) throttled: (AtomicBool, AtomicBool),
+    /// Bytes appended since the last flush request.
+    pub(super) unflushed_size: AtomicUsize,
+    pub(super) committed: Committed,
+    pub(super) mirroring: Mirroring,
+}
+
+/// Decides whether a follower may truncate records that it knows to be committed.
+pub(super) struct Committed {
+    /// The last leader epoch that began with an unclean election; -1 if there was none.
+    pub unclean_epoch: AtomicI32,
+    /// `unclean.leader.election.enable`.
+    pub may_be_lost: AtomicBool,
+    /// The leader epoch whose leader lacks committed records and is therefore not followed; -1 if
+    /// there is none.
+    pub refused_epoch: AtomicI32,
+}
+
+impl Default for Committed {
+    fn default() -> Self {
+        Self {
+            unclean_epoch: AtomicI32::new(-1),
+            may_be_lost: AtomicBool::new(false),
+            refused_epoch: AtomicI32::new(-1),
+        }
+    }
+}
+
+/// The position from which a follower continues to fetch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct FollowPosition {
+    pub ends: Ends,
+    pub log_start_offset: i64,
+    /// The leader epoch of its last record; -1 if its log is empty.
+    pub last_fetched_epoch: i32,
+    pub high_watermark: i64,
+    /// How far its log is compacted.
+    pub cleaned_offset: i64,
+}
+
+impl Replica {
+    pub(super) fn new(log: UnifiedLog, shared: Arc<Shared>, settings: PartitionSettings) -> Self {
+        let log = Arc::new(log);
+        let watchers = Watchers::default();
+        Self {
+            shared,
+            remote_part: Arc::new(RemotePart::new(log.clone(), watchers.waiters().clone())),
+            log,
+            watchers,
+            handover: Handover::default(),
+            settings: ArcSwap::from_pointee(settings),
+            throttled: Default::default(),
+            unflushed_size: AtomicUsize::new(0),
+            committed: Committed::default(),
+            mirroring: Mirroring::default(),
+        }
+    }
+
+    pub(super) fn unclean_epoch(&self) -> i32 {
+        self.committed.unclean_epoch.load(Ordering::Relaxed)
+    }
+
+    pub fn settings(&self) -> PartitionSettings {
+        **self.settings.load()
+    }
+
+    pub(super) fn needs_disk(&self) -> bool {
+        self.settings.load().durability == Durability::Disk
+    }
+
+    /// Enables throttling of what this replica sends to followers that are not in sync
+    /// (`as_leader`), and of what it fetches itself (`as_follower`).
+    pub fn throttle(&self, as_leader: bool, as_follower: bool) {
+        self.throttled.0.store(as_leader, Ordering::Relaxed);
+        self.throttled.1.store(as_follower, Ordering::Relaxed);
+    }
+
+    /// Whether this replica's fetches are throttled while it is not in sync.
+    pub(crate) fn is_throttled_as_follower(&self) -> bool {
+        self.throttled.1.load(Ordering::Relaxed)
+    }
+
+    /// Sets `unclean.leader.election.enable`, with which an operator permits the loss of committed
+    /// records.
+    pub fn allow_loss(&self, is_allowed: bool) {
+        self.committed.may_be_lost.store(is_allowed, Ordering::Relaxed);
+    }
+
+    pub(crate) fn allows_loss(&self) -> bool {
+        self.committed.may_be_lost.load(Ordering::Relaxed)
+    }
+
+    /// Whether `check_cut` found that the leader of this epoch lacks committed records, and their
+    /// loss is still not permitted.
+    pub(super) fn refuses(&self, leader_epoch: i32) -> bool {
+        leader_epoch >= 0
+            && self.committed.refused_epoch.load(Ordering::Relaxed) == leader_epoch
+            && !self.committed.may_be_lost.load(Ordering::Relaxed)
+    }
+
+    /// Whether no leader is known to have begun since the last unclean election.
+    pub(crate) fn is_newly_unclean(&self) -> bool {
+        let last_epoch = self.log.local().latest_leader_epoch().unwrap_or(-1);
+        rules::needs_salvage(self.log.pointer().as_deref(), self.unclean_epoch(), last_epoch)
+    }
+
+    pub(crate) fn follow_position(&self) -> FollowPosition {
+        let offsets = self.log.local().offsets();
+        FollowPosition {
+            ends: Ends { log_end_offset: offsets.end, flushed_offset: offsets.flushed },
+            // The leader answers DeleteRecords by it.
+            log_start_offset: self.log.local().written_start_offset(),
+            last_fetched_epoch: self.log.local().latest_leader_epoch().unwrap_or(-1),
+            high_watermark: offsets.high_watermark,
+            cleaned_offset: offsets.cleaned,
+        }
+    }
+
+    /// Whether a follower on a stalled disk still takes records: nobody waits for its syncs.
+    pub(crate) fn follows_in_memory(&self) -> bool {
+        !self.needs_disk() && !self.log.local().dir().health().are_writes_stuck()
+    }
+
+    /// Whether so much is unflushed that the next client to wait for a commit would wait long.
+    pub(super) fn is_far_ahead_of_the_disk(&self, appended_size: usize) -> bool {
+        let before = self.unflushed_size.fetch_add(appended_size, Ordering::Relaxed);
+        before + appended_size >= UNFLUSHED_SIZE_MAX
+    }
+
+    /// Requests a flush of records that no client waits for, with disk durability. Monitoring and
+    /// consumers that read from followers look at the high watermark without asking the leader. A
+    /// follower has such records if it wrote them as the leader, or with page-cache durability; it
+    /// is not in sync until they are on disk.
+    pub(crate) fn flush_tail(&self) {
+        let ends = self.log.ends();
+        if self.needs_disk() && ends.flushed_offset < ends.log_end_offset {
+            self.log.request_flush();
+        }
+    }
+
+    pub(in crate::replication) fn set_pointer(&self, pointer: &Arc<RemoteLog>) {
+        if self.log.set_pointer(pointer) {
+            self.watchers.tell_followers(FollowerUpdate::MoreToSend);
+            self.watchers.waiters().look_again();
+        }
+    }
+
+    /// Tells the followers if retention has moved the log start offset from `before`. Those of an
+    /// idle partition would otherwise keep the expired records.
+    pub(crate) fn announce_start(&self, before: i64) {
+        if self.log.log_start_offset() > before {
+            self.watchers.tell_followers(FollowerUpdate::MoreToSend);
+        }
+    }
+
+    /// Lets the other replicas know how far logs are compacted, if that must not wait for a write.
+    pub(crate) fn share_compaction(&self) {
+        if self.log.local().config().max_compaction_lag_ms < i64::MAX {
+            self.watchers.signal_fetcher();
+            self.watchers.tell_followers(FollowerUpdate::MoreCommitted);
+        }
+    }
+
+    pub(crate) fn note_source_end(&self, offset: i64) {
+        self.mirroring.source_end_offset.store(offset, Ordering::Relaxed);
+    }
+}
