@@ -36,6 +36,7 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, LocalBoxFuture};
 use ottla_bucket::bucket::Bucket;
 use ottla_common::coordination::client::Client;
+use ottla_common::panics::PanicAlarm;
 use ottla_common::problems::Problems;
 use ottla_common::shutdown::Shutdown;
 use ottla_common::tasks;
@@ -46,7 +47,7 @@ use ottla_metadata::registration_lease::RegistrationLease;
 use ottla_storage::disk::files::FileSystem;
 use ottla_storage::flush::commit_driver;
 use tokio::sync::watch;
-use tracing::{info, warn};
+use tracing::{error, info, warn};
 
 use crate::error::Error;
 use crate::handlers::shared::context::Parts;
@@ -68,6 +69,9 @@ const CONTROLLED_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long a stopping broker waits for the coordinator to record its last generation.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How long each step of a stop may take after a panic.
+const ABORT_STEP_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub struct Broker;
@@ -124,8 +128,11 @@ impl Broker {
             warn!("{warning}");
         }
         let background = shutdown.child();
-        let started =
-            Self::start_with(Arc::new(config), disks, &shutdown, background.clone()).await;
+        let starting = Self::start_with(Arc::new(config), disks, &shutdown, background.clone());
+        let started = tokio::select! {
+            started = starting => started,
+            panicked = shutdown.panics().raised() => Err(panicked.into()),
+        };
         if started.is_err() {
             // Stop what was started before the failure.
             background.stop();
@@ -166,7 +173,9 @@ impl Broker {
         if let Some(registry) = &mut registry {
             registry.guard(&config, &protected_mode);
         }
-        let logs = logs::open_logs(&cluster.stored_config, cluster.cluster_id, disks).await?;
+        let panics = shutdown.panics().clone();
+        let logs =
+            logs::open_logs(&cluster.stored_config, cluster.cluster_id, disks, panics).await?;
         coordination::end_previous_registration(&config, &coordinator).await?;
         ensemble_members::follow(&config, &logs, &client, &background);
         // The next phase creates an empty log for each replica that has none.
@@ -250,21 +259,54 @@ impl RunningBroker {
         &self.parts
     }
 
-    /// Waits until no log directory is online. Such a broker cannot serve anything, but would still
-    /// get new partitions.
-    pub async fn every_dir_failed(&self) {
-        self.parts.replicas.every_dir_failed().await;
+    /// Waits until the broker cannot continue. The caller must then [stop](Self::stop) it.
+    pub async fn failed(&self) -> Error {
+        let mut session = self.client.session();
+        tokio::select! {
+            () = self.parts.replicas.every_dir_failed() => Error::NoLogDir,
+            panicked = self.panics().raised() => panicked.into(),
+            // The channel closes with the task that keeps the session.
+            _ = session.wait_for(|_| false) => {
+                Error::Coordinator("the session's task has ended; the log says why".to_owned())
+            }
+        }
+    }
+
+    pub fn panics(&self) -> &PanicAlarm {
+        self.background.panics()
     }
 
     /// Moves leaders to other brokers, stops serving, leaves the cluster, flushes the logs and
-    /// marks them as cleanly closed.
+    /// marks them as cleanly closed. After a panic, only stops serving and leaves the cluster.
     // Boxed for the same reason as `Broker::start`.
     #[inline(never)]
     pub fn stop(self) -> BoxFuture<'static, ()> {
-        Box::pin(self.stop_parts())
+        Box::pin(async move {
+            tokio::select! {
+                biased;
+                _ = self.panics().raised() => self.abort().await,
+                () = self.stop_parts() => {}
+            }
+        })
     }
 
-    async fn stop_parts(self) {
+    /// Leaves the logs as a crash would. What is in memory may be wrong, and a clean stop could
+    /// wait for the task that has panicked.
+    async fn abort(self) {
+        error!(broker_id = %self.broker_id, "a task has panicked: stopping the broker");
+        self.background.stop();
+        // Ending the session starts elections, which is safe only once no client is served here.
+        if self.serving.finish(ABORT_STEP_TIMEOUT).await {
+            let _ = tokio::time::timeout(ABORT_STEP_TIMEOUT, self.client.close()).await;
+        }
+        if let Some(audit) = &self.parts.audit {
+            let _ = tokio::time::timeout(ABORT_STEP_TIMEOUT, audit.flush()).await;
+        }
+        // Dropping the logs waits for their threads.
+        tasks::spawn_blocking(move || drop(self));
+    }
+
+    async fn stop_parts(&self) {
         self.parts.tiering.back_up_metadata().await;
         if self.parts.config.replication.controlled_shutdown_enable {
             self.is_leaving.store(true, Ordering::Release);

@@ -3,6 +3,7 @@
 
 use std::net::AddrParseError;
 
+use ottla_common::panics::Panicked;
 use ottla_protocol::ErrorCode;
 use ottla_storage::error::{AppendError, ProducerError, StorageError};
 
@@ -26,6 +27,11 @@ pub enum Error {
     Address(#[from] AddrParseError),
     #[error("cannot get random bytes from the system: {0}")]
     Random(String),
+    /// Such a broker cannot serve anything, but would still get new partitions.
+    #[error("no log directory is online; the log above says why")]
+    NoLogDir,
+    #[error(transparent)]
+    Panicked(#[from] Panicked),
 }
 
 impl From<&Error> for ErrorCode {
@@ -33,11 +39,14 @@ impl From<&Error> for ErrorCode {
         match error {
             Error::Config(_) => Self::InvalidConfig,
             Error::Storage(error) => storage_error_code(error),
+            Error::NoLogDir => Self::KafkaStorageError,
             Error::Coordinator(_) => Self::CoordinatorNotAvailable,
             Error::IdInUse(_) => Self::DuplicateBrokerRegistration,
-            Error::Listen(_) | Error::RegistryListen(_) | Error::Address(_) | Error::Random(_) => {
-                Self::UnknownServerError
-            }
+            Error::Listen(_)
+            | Error::RegistryListen(_)
+            | Error::Address(_)
+            | Error::Random(_)
+            | Error::Panicked(_) => Self::UnknownServerError,
         }
     }
 }

@@ -117,7 +117,7 @@ impl Mirrors {
         work: impl Future<Output = T> + Send + 'static,
     ) -> Option<T> {
         let background = self.background.clone();
-        let task = self.background.spawn(async move {
+        let task = self.background.spawn_isolated(async move {
             tokio::select! {
                 () = background.stopped() => None,
                 done = work => Some(done),

@@ -1,7 +1,8 @@
 //! Replication: the partitions that this broker leads or follows, their ISRs and high watermarks.
 //!
-//! - [`replica_manager`] applies changes of the metadata image to the [`partition`]s, which append
-//!   to and read from their logs. [`settings`] derives their settings from the topic's configs.
+//! - [`replica_manager`] applies changes of the metadata image to the [`partition`]s, which take
+//!   a [`role`], append to and read from a [`unified_log`], and notify their `watchers`.
+//!   [`settings`] derives their settings from the topic's configs.
 //! - Leaders: [`leadership`] decides which records are committed (see [`high_watermark`]) and which
 //!   replicas are in sync; [`isr_changes`] writes ISR changes to the coordinator. A
 //!   [`follower_session`] holds the fetch state of one follower's connection, and [`catch_up`]
@@ -16,7 +17,6 @@
 //!   whether a log may be given up.
 //! - Clients: [`waiting`] parks produces and fetches, [`fetch_sessions`] implements incremental
 //!   fetches, and [`read_replica`] sends consumers to a follower in their rack.
-//! - Records that have left the disks are read from the [`remote`] tier.
 //! - [`log_dir_moves`] moves replicas between log directories of this broker; [`throttle`] limits
 //!   the bandwidth of reassignments; [`housekeeping`] runs the periodic work on the logs.
 

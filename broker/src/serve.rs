@@ -3,8 +3,10 @@
 
 use std::path::{Path, PathBuf};
 use std::pin::pin;
+use std::time::Duration;
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, LocalBoxFuture};
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use ottla_common::config::{ConfigError, Settings, Source};
 use ottla_common::logging;
 use ottla_common::logging::LogFormat;
@@ -13,7 +15,7 @@ use ottla_common::process::{freed_memory, open_files};
 use ottla_common::shutdown::{Shutdown, signalled};
 use ottla_metadata::config::broker::{BrokerConfig, Variables, environment};
 
-use crate::broker::{Broker, preflight};
+use crate::broker::{Broker, RunningBroker, preflight};
 
 /// The flags of a broker.
 #[derive(Debug, clap::Args)]
@@ -113,15 +115,14 @@ pub fn start_problems(config: &BrokerConfig) -> BoxFuture<'_, Vec<String>> {
 /// Runs a broker until SIGINT or SIGTERM, on a runtime of its own.
 ///
 /// # Errors
-/// The configuration is wrong, the broker cannot start, or no log directory is left online.
+/// The configuration is wrong, or the broker cannot start or continue.
 pub fn run(serve: &Serve) -> anyhow::Result<()> {
     open_files::raise_limit();
     freed_memory::keep_returning();
     let config = serve.config()?;
     logging::start(LogFormat::Text, "info")?;
     warn_if_unoptimized();
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
-    runtime.block_on(async {
+    block_on(Box::pin(async {
         let shutdown = Shutdown::new();
         let mut signalled = pin!(signalled());
         // The start waits for the coordinators without a limit, so a signal must end it.
@@ -137,14 +138,40 @@ pub fn run(serve: &Serve) -> anyhow::Result<()> {
         for (listener, address) in &broker.addresses {
             println!("broker {} listens on {listener}://{address}", broker.broker_id);
         }
-        let has_failed = tokio::select! {
-            signal = signalled => signal.map(|()| false)?,
-            () = broker.every_dir_failed() => true,
-        };
+        until_stopped(vec![broker], Box::pin(async { Ok(signalled.await?) })).await
+    }))
+}
+
+/// Runs brokers until `stopped` completes or one of them fails, and then stops them in their order.
+///
+/// # Errors
+/// That of `stopped`, or else the first failure of a broker, also during the stop.
+pub async fn until_stopped(
+    brokers: Vec<RunningBroker>,
+    stopped: BoxFuture<'_, anyhow::Result<()>>,
+) -> anyhow::Result<()> {
+    let mut failures: FuturesUnordered<_> = brokers.iter().map(RunningBroker::failed).collect();
+    let mut outcome = tokio::select! {
+        outcome = stopped => outcome,
+        Some(error) = failures.next() => Err(error.into()),
+    };
+    drop(failures);
+    for broker in brokers {
+        let panics = broker.panics().clone();
         broker.stop().await;
-        anyhow::ensure!(!has_failed, "no log directory is online; the log above says why");
-        anyhow::Ok(())
-    })
+        outcome = outcome.and_then(|()| Ok(panics.check()?));
+    }
+    outcome
+}
+
+/// Runs servers on a runtime of their own. After a failure, does not wait long for its threads,
+/// which may be waiting for one that has panicked.
+///
+/// # Errors
+/// That of `servers`, or the runtime cannot start.
+pub fn block_on(servers: LocalBoxFuture<'_, anyhow::Result<()>>) -> anyhow::Result<()> {
+    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
+    runtime.block_on(servers).inspect_err(|_| runtime.shutdown_timeout(Duration::from_secs(1)))
 }
 
 #[cfg(test)]

@@ -136,7 +136,7 @@ impl FrontEnds {
             // Boxed separately, like the future of each protocol: a connection should only need its
             // own memory, not that of the handshake or of the largest protocol.
             let beginning = Box::pin(front_ends.begin(stream, peer, entrance, shutdown.clone()));
-            shutdown.spawn(async move {
+            shutdown.spawn_isolated(async move {
                 if let Some(serving) = beginning.await {
                     serving.await;
                 }

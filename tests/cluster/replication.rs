@@ -5,5 +5,6 @@ mod bad_disks;
 mod catching_up;
 mod good_copies;
 mod lost_coordinators;
+mod panics;
 mod resignation;
 mod tombstones;

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use ottla_broker::broker::{Broker, RunningBroker};
+use ottla_broker::serve::until_stopped;
 use ottla_common::shutdown::Shutdown;
 use ottla_common::types::BrokerId;
 use ottla_coordinator::server::{Config, Server};
@@ -106,11 +107,10 @@ impl Brokers {
         self.properties.extend(value.map(|value| (key.to_owned(), value.to_owned())));
     }
 
-    /// Stops a broker cleanly.
+    /// Stops a broker cleanly. Fails if one of its tasks has panicked.
     pub async fn stop_broker(&mut self, id: i32) -> anyhow::Result<()> {
         let broker = self.running.remove(&id).with_context(|| format!("broker {id} is down"))?;
-        broker.stop().await;
-        Ok(())
+        until_stopped(vec![broker], Box::pin(async { Ok(()) })).await
     }
 
     /// Stops the coordinator. The brokers continue.
@@ -159,8 +159,9 @@ impl Brokers {
     }
 
     pub async fn stop(mut self) {
-        while let Some((_, broker)) = self.running.pop_first() {
-            broker.stop().await;
+        for id in self.ids().collect::<Vec<_>>() {
+            let stopped = self.stop_broker(id).await;
+            assert!(stopped.is_ok(), "broker {id}: {stopped:?}");
         }
         self.shutdown.finish(TIMEOUT).await;
     }

@@ -76,5 +76,6 @@ impl Node {
     pub async fn stop(self) {
         self.broker.stop().await;
         self.shutdown.finish(TIMEOUT).await;
+        assert!(self.shutdown.panics().check().is_ok(), "a task has panicked");
     }
 }

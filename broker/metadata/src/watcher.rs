@@ -21,8 +21,8 @@ use ottla_common::cluster_tree::InvalidValue;
 use ottla_common::coordination::client::Client;
 use ottla_common::coordination::subscription::{Subscription, SubscriptionEvent};
 use ottla_common::shutdown::Shutdown;
-use ottla_common::tasks;
 use ottla_common::types::Zxid;
+use ottla_common::{panics, tasks};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 use tracing::{error, warn};
@@ -269,10 +269,7 @@ pub async fn follow(
 /// Returns the image that was applied.
 async fn act_on(apply: ApplyImage, image: Arc<MetadataImage>, delta: Delta) -> Arc<MetadataImage> {
     let acted_on = image.clone();
-    let done = tasks::spawn_blocking(move || apply(&image, &delta)).await;
-    if let Err(error) = done {
-        error!(%error, zxid = %acted_on.zxid, "applying a metadata image failed");
-    }
+    panics::propagate(tasks::spawn_blocking(move || apply(&image, &delta)).await);
     acted_on
 }
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use ottla_common::clock::{Clock, wall_time_ms};
+use ottla_common::panics::PanicAlarm;
 use ottla_common::tasks;
 use ottla_common::types::Uuid;
 use ottla_metadata::config::broker::BrokerConfig;
@@ -28,9 +29,14 @@ pub(crate) async fn open_logs(
     config: &BrokerConfig,
     cluster_id: Uuid,
     file_system: FileSystem,
+    panics: PanicAlarm,
 ) -> Result<Arc<LogManager>, Error> {
-    let manager =
-        LogManagerConfig { cluster_id: Some(cluster_id), file_system, ..manager_config(config) };
+    let manager = LogManagerConfig {
+        cluster_id: Some(cluster_id),
+        file_system,
+        panics,
+        ..manager_config(config)
+    };
     let opened = tasks::spawn_blocking(move || LogManager::open(manager, wall_time_ms()));
     let opened =
         opened.await.map_err(|error| Error::Config(format!("cannot open the logs: {error}")))?;

@@ -180,6 +180,7 @@ impl Link {
     }
 
     /// Runs a task until the link is deleted or the broker stops.
+    #[track_caller]
     pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         let stopping = self.stopping.clone();
         self.background.spawn(async move {

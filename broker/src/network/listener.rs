@@ -131,7 +131,7 @@ pub(crate) async fn serve<D: Dispatch>(
             close_later(socket, permit, kept, shutdown);
             continue;
         }
-        shutdown.spawn(Arc::clone(&reception).receive(socket, info, permit, is_charged));
+        shutdown.spawn_isolated(Arc::clone(&reception).receive(socket, info, permit, is_charged));
     }
 }
 
@@ -264,7 +264,7 @@ impl<D: Dispatch> Reception<D> {
 /// Closes a rejected connection after a delay. It counts towards the connection limits until then.
 fn close_later(socket: TcpStream, permit: Permits, delay: Duration, shutdown: &Shutdown) {
     let stopping = shutdown.clone();
-    shutdown.spawn(async move {
+    shutdown.spawn_isolated(async move {
         tokio::select! {
             () = stopping.stopped() => {}
             () = tokio::time::sleep(delay) => {}
@@ -321,9 +321,9 @@ fn start<D: Dispatch>(
     let handshake_timeout =
         if is_spare { limits::SPARE_CONNECTION_TIMEOUT } else { rules.frame_timeout };
     if is_spare {
-        shutdown.spawn(keep_only_broker(Arc::downgrade(&info), shutdown.clone()));
+        shutdown.spawn_isolated(keep_only_broker(Arc::downgrade(&info), shutdown.clone()));
     }
-    shutdown.spawn(async move {
+    shutdown.spawn_isolated(async move {
         let connection = async {
             let transport = match (socket, tls) {
                 (Incoming::HandedOver(transport), _) => Ok(transport),

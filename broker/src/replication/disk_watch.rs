@@ -54,7 +54,8 @@ impl DiskWatch {
         };
         let (interval, shutdown) = (self.interval(), background.clone());
         let thread = std::thread::Builder::new().name("disk-watchdog".to_owned());
-        if let Err(error) = thread.spawn(move || watchdog.run(interval, &shutdown)) {
+        let guard = background.panics().guard();
+        if let Err(error) = thread.spawn(move || guard.run(|| watchdog.run(interval, &shutdown))) {
             error!(%error, "cannot start a thread: disks that hang will not be noticed");
         }
         let shutdown = background.clone();

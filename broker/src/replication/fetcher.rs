@@ -16,8 +16,8 @@ use bytes::Bytes;
 use ottla_common::kafka_client::{ClientError, Connection, Pending};
 use ottla_common::log_throttle::LogThrottle;
 use ottla_common::shutdown::Shutdown;
-use ottla_common::tasks;
 use ottla_common::types::{BrokerEpoch, BrokerId};
+use ottla_common::{panics, tasks};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::fetch::request::ReplicaState;
 use ottla_protocol::messages::fetch::response::PartitionData;
@@ -354,8 +354,7 @@ impl Fetcher {
         loop {
             self.has_trimmed.notified().await;
             let fetcher = Arc::clone(self);
-            // After a panic, the next response names the partitions again.
-            let _ = tasks::spawn_blocking(move || fetcher.write_starts()).await;
+            panics::propagate(tasks::spawn_blocking(move || fetcher.write_starts()).await);
             self.news.notify_one();
         }
     }

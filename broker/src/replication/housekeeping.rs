@@ -7,12 +7,12 @@ use std::time::Duration;
 use ottla_common::clock::wall_time_ms;
 use ottla_common::coordination::client::Client;
 use ottla_common::shutdown::Shutdown;
-use ottla_common::tasks;
+use ottla_common::{panics, tasks};
 use ottla_metadata::config::broker::LogsConfig;
 use ottla_metadata::limits::CLOCK_COMPARISON_INTERVAL;
 use ottla_storage::trusted_clock::TrustedClock;
 use tokio::time::MissedTickBehavior;
-use tracing::{debug, warn};
+use tracing::debug;
 
 use super::replica_manager::ReplicaManager;
 
@@ -65,7 +65,10 @@ async fn maintain_logs(
             _ = rounds.tick() => {}
         }
         let replicas = replicas.clone();
-        let is_checkpoint_due = emptying.take_if(|task| task.is_finished()).is_some();
+        let is_checkpoint_due = match emptying.take_if(|task| task.is_finished()) {
+            Some(task) => panics::propagate(task.await).is_some(),
+            None => false,
+        };
         if emptying.is_none() && checkpointed_at.elapsed() >= checkpoint_interval {
             checkpointed_at = tokio::time::Instant::now();
             let replicas = replicas.clone();
@@ -84,13 +87,9 @@ async fn maintain_logs(
                 replicas.logs().write_checkpoints();
             }
         });
-        if let Err(error) = round.await {
-            warn!(%error, "log housekeeping failed");
-        }
+        panics::propagate(round.await);
     }
-    if let Some(task) = emptying
-        && let Err(error) = task.await
-    {
-        warn!(%error, "log housekeeping failed");
+    if let Some(task) = emptying {
+        panics::propagate(task.await);
     }
 }

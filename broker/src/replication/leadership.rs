@@ -214,6 +214,7 @@ pub struct Beginning {
 
 impl Leadership {
     pub fn begin(beginning: Beginning, state: &PartitionImage) -> Self {
+        assert!(beginning.high_watermark <= beginning.epoch_start_offset, "{beginning:?}");
         Self {
             broker_id: beginning.broker_id,
             leader_epoch: state.leader_epoch,
@@ -431,6 +432,8 @@ impl Leadership {
         let joining: Vec<_> = registrations.filter(is_welcome).collect();
         let stays = self.record.isr.iter().copied().filter(|id| !leaving.contains(id));
         let isr: Vec<BrokerId> = stays.chain(joining.iter().map(|(id, _)| *id)).collect();
+        assert!(isr.contains(&self.broker_id), "a leader stays in its ISR");
+        assert!(joining.iter().all(|(id, _)| !leaving.contains(id)), "a replica joins and leaves");
         let elr = eligible_after(
             InSyncAndEligible { isr: &self.record.isr, elr: &self.record.elr },
             &isr,

@@ -85,6 +85,7 @@ impl LogDirMoves {
     }
 
     fn run(&self) {
+        let _guard = self.logs.panics().guard();
         let mut pace = Pace::new(u64::MAX);
         while let Some(next) = self.next() {
             let Some(partition) = next.upgrade() else { continue };

@@ -1,9 +1,6 @@
-//! One partition on this broker: its role, its log and its waiting clients. The submodules hold
-//! what it does as leader ([`leading`], [`leadership_status`]) and as follower ([`following`]), the
-//! reads ([`reader`], [`reading`]), where a produced batch goes ([`route`]), transactions
-//! ([`transactions`]), DeleteRecords ([`deleting`]), the tombstones that other replicas need
-//! ([`compaction`]), moves between log directories ([`moving`]), disks that hang ([`stalls`])
-//! and what differs in a copy of another cluster's partition ([`mirroring`]).
+//! One partition on this broker: its role, and the operations that depend on it. Each locks the
+//! role, calls a part, unlocks and notifies. The parts cannot reach the role: the [`Replica`] with
+//! its [`UnifiedLog`], its part in the bucket and its watchers.
 //!
 //! The log's own lock orders appends: when [`Partition::append`] returns, the records have their
 //! offsets. Appends, of leaders and followers alike, hold the role's lock for reading, so that a
@@ -237,6 +234,7 @@ impl Partition {
         if next == NextRole::Unchanged {
             return Ok(());
         }
+        assert!(state.leader_epoch >= role.leader_epoch(), "the leader epoch goes back");
         self.replica
             .committed
             .unclean_epoch
@@ -315,10 +313,12 @@ impl Partition {
             self.log().local().assign_leader_epoch(state.leader_epoch)?;
             self.replica.end_uploaded_transactions(state.leader_epoch)?;
         }
+        assert!(since_epoch <= state.leader_epoch, "a leadership begins in a later epoch");
+        let offsets = self.log().local().offsets();
         let beginning = Beginning {
             broker_id: self.replica.shared.broker_id,
-            epoch_start_offset: self.log().log_end_offset(),
-            high_watermark: self.log().local().high_watermark(),
+            epoch_start_offset: offsets.end,
+            high_watermark: offsets.high_watermark,
         };
         let leadership = Box::new(Mutex::new(Leadership::begin(beginning, state)));
         Ok(Role::Leader {

@@ -197,6 +197,7 @@ impl ReplicaManager {
     /// Takes the partitions of a failed log directory out of service. This broker then leaves their
     /// ISRs.
     fn take_offline(&self, dir: &Path, partitions: &[TopicPartition]) {
+        let _guard = self.logs.panics().guard();
         error!(dir = %dir.display(), count = partitions.len(), "log directory is offline");
         for name in partitions {
             if let Some(partition) = self.find(&name.topic, name.partition) {

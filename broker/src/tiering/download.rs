@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use ottla_bucket::error::BucketError;
 use ottla_bucket::reader::RemoteRead;
-use ottla_common::tasks;
+use ottla_common::{panics, tasks};
 use ottla_protocol::record_batch::batches;
 use ottla_storage::log::tier::{EarlierRecords, ProducerSeed};
 
@@ -74,6 +74,6 @@ pub(super) async fn step(partition: &Arc<Partition>) -> Result<bool, BucketError
     let records = EarlierRecords { base_offset, end_offset, batches: content.into(), producers };
     let partition = partition.clone();
     let prepended = tasks::spawn_blocking(move || partition.log().tier().prepend(records)).await;
-    let prepended = prepended.map_err(|_| BucketError::Outdated)?;
+    let prepended = panics::propagate(prepended).ok_or(BucketError::Outdated)?;
     prepended.map_err(|error| BucketError::Unavailable(error.to_string()))
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ottla_bucket::error::BucketError;
 use ottla_bucket::verify::check_present;
-use ottla_common::tasks;
+use ottla_common::{panics, tasks};
 use ottla_storage::dir::log_dirs::LogDir;
 use ottla_storage::log::tier::RetentionLimits;
 
@@ -96,6 +96,6 @@ pub(super) async fn evict(
         partition.log().tier().evict(&manifest, &partition.local_log(), limits, end)
     })
     .await;
-    let evicted = evicted.map_err(|_| BucketError::Outdated)?;
+    let evicted = panics::propagate(evicted).ok_or(BucketError::Outdated)?;
     evicted.map(drop).map_err(|error| BucketError::Unavailable(error.to_string()))
 }

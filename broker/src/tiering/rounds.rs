@@ -11,8 +11,8 @@ use ottla_bucket::names::PartitionKey;
 use ottla_bucket::rules::Policy;
 use ottla_common::clock::{monotonic_ms, wall_time_ms};
 use ottla_common::shutdown::Shutdown;
-use ottla_common::tasks;
 use ottla_common::types::{TopicPartition, Uuid};
+use ottla_common::{panics, tasks};
 use ottla_storage::log::tier::RetentionLimits;
 use tokio::sync::{Mutex, Semaphore};
 use tracing::warn;
@@ -120,7 +120,7 @@ async fn settle_starts(service: &Service, mut all: Vec<Arc<Partition>>) {
         }
     };
     // A panic has been reported.
-    let _ = tasks::spawn_blocking(settle).await;
+    panics::propagate(tasks::spawn_blocking(settle).await);
 }
 
 fn report(service: &Service, jobs: &HashMap<PartitionKey, Arc<Job>>) {

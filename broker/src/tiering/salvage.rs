@@ -13,7 +13,7 @@ use ottla_bucket::names::PartitionKey;
 use ottla_bucket::recovery::salvage::{Elected, Salvaged, salvage};
 use ottla_bucket::tails::{self, Promise, Tail, TailPieces};
 use ottla_common::cluster_tree::RemoteLog;
-use ottla_common::tasks;
+use ottla_common::{panics, tasks};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
@@ -156,7 +156,7 @@ async fn take_records(
         info!(partition = %name, from = refill.from, "completing the log from the bucket");
         let partition = partition.clone();
         let refilled = tasks::spawn_blocking(move || partition.refill(leader_epoch, refill)).await;
-        let refilled = refilled.map_err(|_| BucketError::Outdated)?;
+        let refilled = panics::propagate(refilled).ok_or(BucketError::Outdated)?;
         refilled.map_err(|error| BucketError::Unavailable(error.to_string()))?;
     }
     release(service, partition, leader_epoch);

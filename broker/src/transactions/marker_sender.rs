@@ -23,6 +23,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use ottla_common::clock::monotonic_ms;
+use ottla_common::panics;
 use ottla_common::shutdown::Shutdown;
 use ottla_common::types::BrokerId;
 use ottla_machine::Producer;
@@ -31,7 +32,7 @@ use ottla_metadata::watcher::ImageHandle;
 use ottla_protocol::error_code::ErrorCode;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::sleep;
-use tracing::{debug, error};
+use tracing::debug;
 
 use super::{MarkerWork, Transactions, WrittenMarkers};
 use crate::controller::producer_ids::ProducerIds;
@@ -281,13 +282,8 @@ impl EventLoop {
     fn finished(&mut self, first: Result<Event, JoinError>) {
         let mut next = Some(first);
         while let Some(finished) = next {
-            match finished {
-                Ok(event) => self.handle(event),
-                Err(error) => error!(
-                    %error,
-                    "a task that writes transaction markers failed. If transactions stay open, \
-                     restart this broker"
-                ),
+            if let Some(event) = panics::propagate(finished) {
+                self.handle(event);
             }
             next = self.tasks.try_join_next();
         }

@@ -21,6 +21,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use loading::LoadedDir;
 use online_logs::OnlineLogs;
+use ottla_common::panics::PanicAlarm;
 use ottla_common::problems::Problems;
 use ottla_common::types::{TopicPartition, Uuid};
 use parking_lot::{Mutex, RwLock};
@@ -273,6 +274,10 @@ impl LogManager {
     /// Decides whether records may be deleted by their age.
     pub fn clock(&self) -> &Arc<TrustedClock> {
         &self.config.clock
+    }
+
+    pub fn panics(&self) -> &PanicAlarm {
+        &self.config.panics
     }
 
     pub fn flusher(&self) -> &Flusher {

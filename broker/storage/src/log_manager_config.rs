@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use ottla_common::panics::PanicAlarm;
 use ottla_common::types::{BrokerId, Uuid};
 
 use super::cleaner::CleanerConfig;
@@ -38,6 +39,8 @@ pub struct LogManagerConfig {
     pub file_system: FileSystem,
     /// Decides whether records may be deleted by their age.
     pub clock: Arc<TrustedClock>,
+    /// Raised if a thread panics that the logs cannot do without.
+    pub panics: PanicAlarm,
 }
 
 impl LogManagerConfig {
@@ -58,6 +61,7 @@ impl LogManagerConfig {
             cleaner: CleanerConfig::default(),
             file_system: FileSystem::real(),
             clock: Arc::default(),
+            panics: PanicAlarm::default(),
         }
     }
 }

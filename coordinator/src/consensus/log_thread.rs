@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use ottla_common::panics::PanicGuard;
 use parking_lot::Mutex;
 
 use super::SharedStatus;
@@ -173,9 +174,9 @@ impl LogThread {
         (Self { jobs, writer, under_way, thread: None }, runner)
     }
 
-    pub(crate) fn start(&mut self, runner: LogRunner) -> std::io::Result<()> {
+    pub(crate) fn start(&mut self, runner: LogRunner, guard: PanicGuard) -> std::io::Result<()> {
         let thread = std::thread::Builder::new().name("coordinator-log".to_owned());
-        self.thread = Some(thread.spawn(move || runner.run())?);
+        self.thread = Some(thread.spawn(move || guard.run(|| runner.run()))?);
         Ok(())
     }
 

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
+use ottla_common::panics::PanicGuard;
 use ottla_common::types::MemberId;
 use parking_lot::Mutex;
 
@@ -46,10 +47,10 @@ impl SnapshotThread {
         Self { jobs, thread: None }
     }
 
-    pub(crate) fn start(&mut self, files: SnapshotFiles) -> std::io::Result<()> {
+    pub(crate) fn start(&mut self, files: SnapshotFiles, guard: PanicGuard) -> std::io::Result<()> {
         let thread = std::thread::Builder::new().name("coordinator-files".to_owned());
         let jobs = self.jobs.clone();
-        self.thread = Some(thread.spawn(move || files.run(&jobs))?);
+        self.thread = Some(thread.spawn(move || guard.run(|| files.run(&jobs)))?);
         Ok(())
     }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use ottla_common::panics::PanicAlarm;
 use ottla_common::shutdown::Shutdown;
 use ottla_common::types::Uuid;
 use parking_lot::Mutex;
@@ -71,7 +72,7 @@ impl Ensemble {
         });
         let randomness = Randomness::new()?;
         let built = build(&options, randomness, true, loaded, events.clone(), network);
-        let (event_loop, ensemble) = built.start().map_err(StartError::Thread)?;
+        let (event_loop, ensemble) = built.start(shutdown.panics()).map_err(StartError::Thread)?;
         let (ended, mut end) = oneshot::channel();
         events.set_runner(Arc::<EventLoop>::downgrade(&event_loop));
         let thread = std::thread::Builder::new().name("coordinator-raft".to_owned());
@@ -157,11 +158,11 @@ pub(crate) struct Built {
 
 impl Built {
     /// Starts all threads except the driver's.
-    fn start(self) -> std::io::Result<(Arc<EventLoop>, Ensemble)> {
+    fn start(self, panics: &PanicAlarm) -> std::io::Result<(Arc<EventLoop>, Ensemble)> {
         let Self { mut driver, ensemble, log, applier, files, .. } = self;
-        driver.log.start(log)?;
+        driver.log.start(log, panics.guard())?;
         let applier = driver.applier.start(applier)?;
-        driver.snapshots.start(files)?;
+        driver.snapshots.start(files, panics.guard())?;
         driver.begin();
         Ok((Arc::new(EventLoop::new(driver, applier)), ensemble))
     }
@@ -254,8 +255,8 @@ pub(crate) fn build(
     Built { driver, ensemble, log, applier, files, log_jobs, snapshot_jobs }
 }
 
-/// Stops the driver with the member, and the member if its disk fails. Returns when everything is
-/// on disk.
+/// Stops the driver with the member, and the member if its disk fails or a task panics. Returns
+/// when everything is on disk.
 async fn stop_with(
     shutdown: Shutdown,
     ensemble: Ensemble,
@@ -263,11 +264,20 @@ async fn stop_with(
     peers: Shutdown,
     mut end: oneshot::Receiver<()>,
 ) {
+    let report_panic = async {
+        let panicked = tokio::select! {
+            panicked = shutdown.panics().raised() => panicked,
+            panicked = peers.panics().raised() => panicked,
+        };
+        mailbox.send(Event::Failed(Arc::from(panicked.to_string())));
+        ensemble.failed().await;
+    };
     let has_panicked = tokio::select! {
         // After a failure the thread ends too, perhaps before this select runs.
         biased;
         () = shutdown.stopped() => false,
         _ = ensemble.failed() => false,
+        () = report_panic => false,
         // The thread only ends unasked if it panics.
         _ = &mut end => true,
     };

@@ -152,7 +152,7 @@ impl Site {
     }
 }
 
-async fn connect(brokers: &Brokers) -> Cluster {
+pub(super) async fn connect(brokers: &Brokers) -> Cluster {
     let bootstrap = [brokers.broker(2).addresses["PLAINTEXT"].to_string()];
     Cluster::connect(&bootstrap, ClusterOptions::default()).await.unwrap()
 }

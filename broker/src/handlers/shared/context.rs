@@ -127,7 +127,7 @@ impl Parts {
         work: impl Future<Output = T> + Send + 'static,
     ) -> JoinHandle<Option<T>> {
         let shutdown = self.background.clone();
-        self.background.spawn(async move {
+        self.background.spawn_isolated(async move {
             tokio::select! {
                 () = shutdown.stopped() => None,
                 result = work => Some(result),

@@ -209,7 +209,11 @@ impl Partition {
             false => leadership.advance_unconfirmed(ends, settings),
         };
         let Some(offset) = advanced else { return };
-        self.log().local().set_high_watermark(offset);
+        if self.log().local().set_high_watermark(offset) < offset {
+            // Without the guard, a panic on a connection's task would end only that connection.
+            let _guard = self.replica.shared.logs.panics().guard();
+            panic!("{} has committed offset {offset}, which its log lacks", self.topic_partition());
+        }
         // Waking needs neither lock. Holding them would delay appends, fetches and role changes.
         drop(leadership);
         drop(role);

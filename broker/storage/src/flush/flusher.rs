@@ -15,6 +15,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use ottla_common::clock::monotonic_ms;
+use ottla_common::panics::PanicAlarm;
 use parking_lot::{Condvar, Mutex};
 use tracing::{debug, error, warn};
 
@@ -191,19 +192,27 @@ pub struct Flusher {
     sync_threads: Threads,
 }
 
-#[derive(Default)]
-struct Threads(Mutex<Vec<JoinHandle<()>>>);
+struct Threads {
+    running: Mutex<Vec<JoinHandle<()>>>,
+    panics: PanicAlarm,
+}
 
 impl Threads {
+    fn new(panics: &PanicAlarm) -> Self {
+        Self { running: Mutex::default(), panics: panics.clone() }
+    }
+
+    #[track_caller]
     fn spawn(&self, name: &str, run: Box<dyn FnOnce() + Send>) -> std::io::Result<()> {
-        let thread = std::thread::Builder::new().name(name.to_owned()).spawn(run)?;
-        self.0.lock().push(thread);
+        let guard = self.panics.guard();
+        let thread = std::thread::Builder::new().name(name.to_owned()).spawn(|| guard.run(run))?;
+        self.running.lock().push(thread);
         Ok(())
     }
 
     fn join(&self) {
         let current = std::thread::current().id();
-        for thread in std::mem::take(&mut *self.0.lock()) {
+        for thread in std::mem::take(&mut *self.running.lock()) {
             // A flusher thread that drops the last handle on the flusher's owner ends up here
             // itself.
             if thread.thread().id() != current && thread.join().is_err() {
@@ -220,8 +229,8 @@ impl Flusher {
                 .iter()
                 .map(|dir| DirFlusher::new(dir, config.journal_bytes_max).into())
                 .collect(),
-            journal_threads: Threads::default(),
-            sync_threads: Threads::default(),
+            journal_threads: Threads::new(&config.panics),
+            sync_threads: Threads::new(&config.panics),
         };
         for dir in &flusher.dirs {
             for number in 0..config.flush_threads_per_dir.max(1) {

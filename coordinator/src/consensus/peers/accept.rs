@@ -66,7 +66,7 @@ where
         let place = handshakes.admit();
         number += 1;
         let owner = Arc::clone(&shared);
-        shared.shutdown.spawn(async move {
+        shared.shutdown.spawn_isolated(async move {
             let greeted = tokio::select! {
                 greeted = greet(&owner, stream, peer) => greeted,
                 () = place.notified() => None,

@@ -25,8 +25,7 @@ pub(crate) struct LogPosition {
     pub term: u64,
 }
 
-/// The entries after `base_index`. Invariant: `base_index` ≤ `applied` ≤ `handed_to_apply` ≤ the
-/// lower of `commit` and `durable`.
+/// The entries after `base_index`. [`Log::check`] has the order of its indexes.
 #[derive(Debug)]
 pub(crate) struct Log {
     base_index: u64,
@@ -75,6 +74,14 @@ impl Log {
             applied_size: 0,
             leader_history,
         }
+    }
+
+    /// Called after each change of an index.
+    fn check(&self) {
+        let applying = [self.base_index, self.applied, self.handed_to_apply, self.settled()];
+        assert!(applying.is_sorted(), "base, applied, handed to apply, settled: {applying:?}");
+        let persisting = [self.durable, self.handed_to_persist, self.last_index()];
+        assert!(persisting.is_sorted(), "durable, handed to persist, last: {persisting:?}");
     }
 
     pub(crate) fn base_index(&self) -> u64 {
@@ -179,15 +186,16 @@ impl Log {
         self.entries.push_back(entry);
     }
 
-    /// Removes the entry at `from` and all later ones.
+    /// Removes the entry at `from` and all later ones. None of them may be committed.
     pub(crate) fn truncate(&mut self, from: u64) {
+        assert!(from > self.commit, "entry {from} is committed, and must stay");
         let Some(place) = self.place(from) else { return };
         self.entries.truncate(place);
         self.leader_history.truncate(from);
         let last = self.last_index();
         self.handed_to_persist = self.handed_to_persist.min(last);
         self.durable = self.durable.min(last);
-        self.commit = self.commit.min(last);
+        self.check();
     }
 
     /// Returns entries from `from` on, up to `size_max` bytes but at least one, if there is any.
@@ -209,12 +217,14 @@ impl Log {
     pub(crate) fn take_unpersisted(&mut self) -> Vec<Entry> {
         let from = self.handed_to_persist + 1;
         self.handed_to_persist = self.last_index();
+        self.check();
         self.slice(from, usize::MAX)
     }
 
     /// All entries up to `index` are durable.
     pub(crate) fn persisted(&mut self, index: u64) {
         self.durable = self.durable.max(index.min(self.handed_to_persist));
+        self.check();
     }
 
     /// All entries up to `index` are committed. Returns the previous commit index if it has
@@ -222,6 +232,7 @@ impl Log {
     pub(crate) fn commit_to(&mut self, index: u64) -> Option<u64> {
         let before = self.commit;
         self.commit = before.max(index.min(self.last_index()));
+        self.check();
         (self.commit > before).then_some(before)
     }
 
@@ -234,6 +245,7 @@ impl Log {
             return Vec::new();
         };
         self.handed_to_apply = end;
+        self.check();
         self.entries.range(start..stop.min(self.entries.len())).cloned().collect()
     }
 
@@ -263,6 +275,7 @@ impl Log {
         if self.entries.capacity() > SPARE_MAX + 4 * self.entries.len() {
             self.entries.shrink_to(2 * self.entries.len());
         }
+        self.check();
     }
 
     /// Replaces the log with a snapshot.

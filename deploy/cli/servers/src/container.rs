@@ -5,7 +5,7 @@ use std::pin::pin;
 
 use anyhow::Context as _;
 use ottla_broker::broker::Broker;
-use ottla_cli_records::context::block_on;
+use ottla_broker::serve::{block_on, until_stopped};
 use ottla_common::logging;
 use ottla_common::logging::LogFormat;
 use ottla_common::process::freed_memory;
@@ -24,7 +24,7 @@ pub fn run(broker: BrokerConfig, coordinator: Option<CoordinatorConfig>) -> anyh
     freed_memory::keep_returning();
     logging::start(LogFormat::Text, "info")?;
     warn_if_unoptimized();
-    block_on(async {
+    block_on(Box::pin(async {
         let signalled = signalled();
         let shutdown = Shutdown::new();
         let mut member = None;
@@ -48,12 +48,12 @@ pub fn run(broker: BrokerConfig, coordinator: Option<CoordinatorConfig>) -> anyh
             member.flush_audit_log().await;
         }
         served
-    })
+    }))
 }
 
 async fn serve(
     config: BrokerConfig,
-    stopped: impl Future<Output = anyhow::Result<()>>,
+    stopped: impl Future<Output = anyhow::Result<()>> + Send,
 ) -> anyhow::Result<()> {
     let (mut stopped, shutdown) = (pin!(stopped), Shutdown::new());
     // The start waits for the coordinators without a limit, so a signal must end it.
@@ -70,12 +70,5 @@ async fn serve(
     let id = broker.broker_id;
     let words = format!("[KafkaServer id={id}] started; {READY_IN_KAFKA}");
     println!("broker {id} is ready (in Kafka's words: {words})");
-    let reason = tokio::select! {
-        reason = stopped => reason,
-        () = broker.every_dir_failed() => {
-            Err(anyhow::anyhow!("no log directory is online; the log above says why"))
-        }
-    };
-    broker.stop().await;
-    reason
+    until_stopped(vec![broker], Box::pin(stopped)).await
 }

@@ -14,7 +14,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use ottla_broker::broker::{Broker, RunningBroker};
 use ottla_broker::error::Error as BrokerError;
-use ottla_cli_records::context::block_on;
+use ottla_broker::serve::{block_on, until_stopped};
 use ottla_cli_records::output::misuse;
 use ottla_common::config::{Settings, Source};
 use ottla_common::logging;
@@ -89,12 +89,12 @@ pub struct DevAddresses {
 /// Called once, when all servers have started.
 pub type OnReady<'a> = &'a dyn Fn(DevAddresses) -> anyhow::Result<()>;
 
-/// Runs the cluster until SIGINT or SIGTERM, or until the coordinator fails.
+/// Runs the cluster until SIGINT or SIGTERM, or until a server fails.
 pub fn run(options: &DevOptions, on_ready: OnReady<'_>) -> anyhow::Result<()> {
     freed_memory::keep_returning();
     logging::start(LogFormat::Text, "warn")?;
     warn_if_unoptimized();
-    block_on(serve(options, on_ready))
+    block_on(Box::pin(serve(options, on_ready)))
 }
 
 async fn serve(options: &DevOptions, on_ready: OnReady<'_>) -> anyhow::Result<()> {
@@ -124,18 +124,19 @@ async fn serve(options: &DevOptions, on_ready: OnReady<'_>) -> anyhow::Result<()
         registry: brokers.first().and_then(|broker| broker.registry_url.clone()),
         restored,
     })?;
-    let has_failed = tokio::select! {
-        signal = signalled => signal.map(|()| false)?,
-        // Before `finish` below, only a failed member gives this signal.
-        () = coordinator_shutdown.stopped() => true,
+    let stopped = async {
+        tokio::select! {
+            signal = signalled => Ok(signal?),
+            // Before `finish` below, only a failed member gives this signal.
+            () = coordinator_shutdown.stopped() => {
+                anyhow::bail!("the coordinator has failed; see the log above")
+            }
+        }
     };
     // Brokers first: to hand over their leaderships, they need the coordinators.
-    for broker in brokers {
-        broker.stop().await;
-    }
+    let outcome = until_stopped(brokers, Box::pin(stopped)).await;
     coordinator_shutdown.finish(STOP_TIMEOUT).await;
-    anyhow::ensure!(!has_failed, "the coordinator has failed; see the log above");
-    Ok(())
+    outcome
 }
 
 async fn start_broker(
