@@ -177,6 +177,22 @@ fn a_follower_takes_its_leaders_bytes_gaps_and_epochs_as_they_are() {
 }
 
 #[test]
+fn a_gap_of_billions_of_offsets_within_one_fetch_survives_a_crash() {
+    let follower = Fixture::new(LogConfig::default());
+    let offsets = [0, 3_000_000_000, 9_000_000_000];
+    let batches = offsets.map(|offset| {
+        let mut batch = plain(1, NOW_MS).to_vec();
+        ottla_protocol::record_batch::set_base_offset(&mut batch, offset).unwrap();
+        batch
+    });
+    let log = follower.open();
+    log.append_as_follower(batches.concat().into(), NOW_MS).unwrap();
+    log.flush().unwrap();
+    drop(log);
+    assert_eq!(offsets_of(&follower.open()), offsets);
+}
+
+#[test]
 fn a_follower_may_start_inside_a_batch() {
     let (leader, follower) =
         (Fixture::new(LogConfig::default()), Fixture::new(LogConfig::default()));

@@ -200,12 +200,13 @@ impl LogWriter {
         }
         let mut info = AppendInfo::nothing_appended(offsets.start, offsets.end);
         let mut rest = batches;
-        while !rest.is_empty() {
-            // As many as fit into a segment.
+        while let Some(first) = rest.first() {
+            // As many as fit into a segment, whose indexes hold 31 bits of each offset.
             let mut size = 0;
             let fitting = rest.iter().take_while(|batch| {
                 size += batch.bytes.len();
-                size <= config.segment_bytes as usize
+                let span = batch.header.last_offset() - first.header.base_offset;
+                size <= config.segment_bytes as usize && span <= i64::from(i32::MAX)
             });
             let count = fitting.count().max(1);
             let (group, others) = rest.split_at(count.min(rest.len()));
