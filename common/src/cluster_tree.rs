@@ -325,6 +325,11 @@ impl PartitionState {
 
     pub fn decode(data: &[u8]) -> Result<Self, InvalidValue> {
         let json: PartitionStateJson = decode(data)?;
+        if json.leader_epoch == i32::MAX {
+            return Err(InvalidValue::Content(
+                "no election can follow its leader epoch".to_owned(),
+            ));
+        }
         Ok(Self {
             leader: (json.leader >= 0).then_some(BrokerId(json.leader)),
             leader_epoch: json.leader_epoch,

@@ -92,7 +92,8 @@ impl Campaign {
         let mut returning =
             ReturningBrokers::new(Duration::from_millis(u64::from(session_timeout)));
         let interval_s = self.config.replication.leader_imbalance_check_interval_seconds;
-        let interval = Duration::from_secs(interval_s.max(1));
+        // The largest values, which mean never, would overflow the clock.
+        let interval = Duration::from_secs(interval_s.clamp(1, u32::MAX.into()));
         let mut balances = tokio::time::interval_at(Instant::now() + interval, interval);
         balances.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let is_balancing = self.config.replication.auto_leader_rebalance_enable;

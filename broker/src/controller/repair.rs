@@ -312,7 +312,7 @@ impl TreeRepair {
 /// The write that records a repair from the image `known`.
 fn mark(known: &MetadataImage, tree: &MetadataImage) -> Op {
     let repaired_from: Zxid = known.zxid;
-    let history = TreeHistory::new(known.history.value.repairs + 1, repaired_from);
+    let history = TreeHistory::new(known.history.value.repairs.saturating_add(1), repaired_from);
     let (path, data) = (TreeHistory::PATH.to_owned(), history.encode());
     match tree.history.value == TreeHistory::default() {
         true => create_node(path, data),

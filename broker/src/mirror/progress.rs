@@ -211,7 +211,7 @@ impl Progress {
         }
         let Some([(since, before), _]) = seen.windows else { return [0.0; 3] };
         let seconds = (now - since).as_secs_f64().max(1.0);
-        [0, 1, 2].map(|at| (seen.totals[at] - before[at]).max(0) as f64 / seconds)
+        [0, 1, 2].map(|at| seen.totals[at].saturating_sub(before[at]).max(0) as f64 / seconds)
     }
 
     pub(super) fn direct_producers(&self) -> Vec<DirectProducer> {

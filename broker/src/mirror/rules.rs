@@ -16,6 +16,9 @@ use crate::replication::divergence::{LogEnd, cut_offset, divergence};
 const EPOCH_DISTANCE_MIN: i32 = 3;
 const EPOCH_DISTANCE: i32 = 10;
 
+/// The highest leader epoch of a batch that is copied. It leaves room for elections here.
+pub(super) const SOURCE_EPOCH_MAX: i32 = 2_000_000_000;
+
 /// The elections that the source may hold unseen, until it mirrors this cluster in turn.
 const OWN_EPOCH_DISTANCE: i32 = 1000;
 
@@ -31,9 +34,8 @@ pub fn may_append(leader_epoch: i32, batch_epoch: i32) -> bool {
 
 /// The leader epoch that a copy needs now, if its own is too low.
 pub fn raised_epoch(leader_epoch: i32, source_epoch: i32) -> Option<i32> {
-    let is_close = leader_epoch < source_epoch.saturating_add(EPOCH_DISTANCE_MIN);
-    Some(source_epoch.saturating_add(EPOCH_DISTANCE))
-        .filter(|raised| is_close && *raised > leader_epoch)
+    let source_epoch = source_epoch.min(SOURCE_EPOCH_MAX);
+    (leader_epoch < source_epoch + EPOCH_DISTANCE_MIN).then_some(source_epoch + EPOCH_DISTANCE)
 }
 
 /// The first epoch in which a topic is written here, from the highest of its partitions.
@@ -84,6 +86,7 @@ mod tests {
         assert_eq!(raised_epoch(10, 7), None);
         assert_eq!(raised_epoch(10, 8), Some(18));
         assert_eq!(raised_epoch(i32::MAX, i32::MAX), None);
+        assert_eq!(raised_epoch(0, i32::MAX), Some(SOURCE_EPOCH_MAX + 10));
     }
 
     #[test]

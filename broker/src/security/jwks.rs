@@ -6,7 +6,7 @@
 //! failure: it withdraws them.
 //!
 //! A broker also starts while the provider is unreachable. A token whose key cannot be looked up is
-//! neither accepted nor refused for good: its client is told to try again.
+//! not accepted, and its client may try again.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};

@@ -174,8 +174,8 @@ impl BatchHeader {
         if self.last_offset_delta < 0 {
             return Err(BatchError::InvalidHeader("negative last offset delta"));
         }
-        if self.base_offset.checked_add(i64::from(self.last_offset_delta)).is_none() {
-            return Err(BatchError::InvalidHeader("the last offset exceeds 64 bits"));
+        if self.base_offset.checked_add(i64::from(self.last_offset_delta) + 1).is_none() {
+            return Err(BatchError::InvalidHeader("the end offset exceeds 64 bits"));
         }
         // Compaction removes records but keeps the last offset, so the count may be lower but never
         // higher.
@@ -658,6 +658,7 @@ mod tests {
         );
         assert!(with(LENGTH_POSITION, &50i32.to_be_bytes()).contains("1 unexpected bytes"));
         assert!(with(0, &i64::MAX.to_be_bytes()).contains("exceeds 64 bits"));
+        assert!(with(0, &(i64::MAX - 1).to_be_bytes()).contains("exceeds 64 bits"));
         assert!(with(0, &(-1i64).to_be_bytes()).contains("negative base offset"));
         assert!(with(23, &(-1i32).to_be_bytes()).contains("negative last offset delta"));
         assert!(with(57, &3i32.to_be_bytes()).contains("does not match"));

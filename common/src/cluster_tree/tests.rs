@@ -102,6 +102,8 @@ fn a_partition_state_has_kafkas_json() {
     assert_eq!(PartitionState::decode(written.as_bytes()).unwrap(), state);
     (state.leader, state.unclean_epoch) = (None, Some(4));
     assert_eq!(PartitionState::decode(&state.encode()).unwrap(), state);
+    state.leader_epoch = i32::MAX;
+    PartitionState::decode(&state.encode()).unwrap_err();
     // Kafka writes the fields in another order, and has neither `elr` nor `unclean_epoch`.
     let kafka = r#"{"controller_epoch":1,"leader":0,"version":1,"leader_epoch":0,"isr":[0]}"#;
     assert_eq!(PartitionState::decode(kafka.as_bytes()).unwrap().leader, Some(BrokerId(0)));

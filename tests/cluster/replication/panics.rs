@@ -137,3 +137,10 @@ async fn a_panicking_task_stops_its_coordinator() {
     assert!(member.ensemble().failed().await.contains("has panicked"));
     assert!(shutdown.finish(TIMEOUT).await);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_longest_balancing_interval_does_not_stop_the_broker() {
+    let never = i64::MAX.to_string();
+    let properties = [("leader.imbalance.check.interval.seconds", never.as_str())];
+    Brokers::start(1, &properties).await.unwrap().stop().await;
+}

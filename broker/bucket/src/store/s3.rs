@@ -7,8 +7,10 @@
 mod transport;
 
 use std::ops::Range;
+use std::panic::AssertUnwindSafe;
 
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key, Checksum};
 use object_store::list::{PaginatedListOptions, PaginatedListStore as _};
 use object_store::path::Path;
@@ -175,9 +177,18 @@ fn explain(key: &str, error: &object_store::Error) -> BucketError {
     BucketError::Unavailable(format!("{cause} ({code})"))
 }
 
+/// The client panics at a URL, or at credentials from a server, that do not fit into a request.
+fn caught<'a, T>(call: impl Future<Output = Result<T, BucketError>> + Send + 'a) -> Call<'a, T> {
+    Box::pin(async {
+        let reason = "cannot build a request from bucket.s3.endpoint and the credentials";
+        let outcome = AssertUnwindSafe(call).catch_unwind().await;
+        outcome.unwrap_or_else(|_| Err(BucketError::Unavailable(reason.to_owned())))
+    })
+}
+
 impl ObjectStore for S3Store {
     fn put<'a>(&'a self, key: &'a str, content: Bytes) -> Call<'a, ()> {
-        Box::pin(async move {
+        caught(async move {
             let (path, is_large) = (self.path(key)?, content.len() > BLOCK_BYTES);
             let mut put = std::pin::pin!(self.client.put(&path, content.into()));
             // Hashing the content for the signature would hold up this thread's clients.
@@ -190,7 +201,7 @@ impl ObjectStore for S3Store {
     }
 
     fn get<'a>(&'a self, key: &'a str, range: Option<Range<u64>>) -> Call<'a, Bytes> {
-        Box::pin(async move {
+        caught(async move {
             let options = GetOptions { range: range.map(Into::into), ..GetOptions::default() };
             let found = self.client.get_opts(&self.path(key)?, options).await;
             let found = found.map_err(|error| explain(key, &error))?;
@@ -199,7 +210,7 @@ impl ObjectStore for S3Store {
     }
 
     fn list<'a>(&'a self, prefix: &'a str, token: Option<&'a str>) -> Call<'a, ListedPage> {
-        Box::pin(async move {
+        caught(async move {
             let page_token = token.map(str::to_owned);
             let options = PaginatedListOptions { page_token, ..PaginatedListOptions::default() };
             let full = format!("{}{prefix}", self.prefix);
@@ -215,7 +226,7 @@ impl ObjectStore for S3Store {
     }
 
     fn delete<'a>(&'a self, key: &'a str) -> Call<'a, ()> {
-        Box::pin(async move {
+        caught(async move {
             match self.client.delete(&self.path(key)?).await.map_err(|e| explain(key, &e)) {
                 Err(BucketError::Missing(_)) => Ok(()),
                 deleted => deleted,
@@ -349,5 +360,11 @@ mod tests {
         let source = r#"invalid type: string "{SecretAccessKey: hush}""#.into();
         let unreadable = explain("k", &object_store::Error::Generic { store: "S3", source });
         assert!(!unreadable.to_string().contains("hush"), "{unreadable}");
+    }
+
+    #[tokio::test]
+    async fn an_endpoint_that_the_client_cannot_parse_is_an_error() {
+        let error = put("http://localhost.9000", &[]).await.to_string();
+        assert!(error.contains("bucket.s3.endpoint"), "{error}");
     }
 }

@@ -79,9 +79,11 @@ impl GroupShard {
             });
         let is_expired = |offset: &CommittedOffset| match (offset.expires_at_ms, &since) {
             (Some(at_ms), _) => now_ms >= at_ms,
-            (None, RetainedSince::Commit) => now_ms - offset.committed_at_ms >= retention_ms,
+            (None, RetainedSince::Commit) => {
+                now_ms.saturating_sub(offset.committed_at_ms) >= retention_ms
+            }
             (None, RetainedSince::Empty(at_ms)) => {
-                now_ms - offset.committed_at_ms.max(*at_ms) >= retention_ms
+                now_ms.saturating_sub(offset.committed_at_ms.max(*at_ms)) >= retention_ms
             }
         };
         let mut are_all_expired = true;

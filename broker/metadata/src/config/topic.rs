@@ -100,10 +100,9 @@ impl TopicConfig {
         let read = Read { topic, layers };
         let cleanup = read.list("cleanup.policy");
         // As in Kafka, this key for tests overrides segment.bytes and has no minimum.
-        let segment_bytes = match topic.contains_key("internal.segment.bytes") {
-            true => read.i32("internal.segment.bytes"),
-            false => read.i32("segment.bytes"),
-        };
+        let is_internal = read.value("internal.segment.bytes").is_some();
+        let segment_bytes =
+            read.i32(if is_internal { "internal.segment.bytes" } else { "segment.bytes" });
         Self {
             cleanup_delete: cleanup.iter().any(|policy| policy == "delete"),
             cleanup_compact: cleanup.iter().any(|policy| policy == "compact"),
@@ -248,5 +247,12 @@ mod tests {
         assert_eq!(config.message_timestamp_type, TimestampType::LogAppendTime);
         assert_eq!(config.acks_all_durability, AcksAllDurability::PageCache);
         assert_eq!(config.segment_bytes, 4096);
+    }
+
+    #[test]
+    fn an_unreadable_value_in_the_tree_leaves_the_segment_size_alone() {
+        for key in keys::topic_keys() {
+            assert_eq!(effective(&[(key.name, "x")]).segment_bytes, 1 << 30, "{}", key.name);
+        }
     }
 }

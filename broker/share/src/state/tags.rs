@@ -18,6 +18,9 @@ use super::{DelayRule, Due, Extension, Frontier, Zone};
 
 const VERSION: u8 = 0;
 
+/// Far above the records of any zone, and low enough that the counts of all zones can be added.
+const ZONE_COUNT_MAX: i64 = 1 << 38;
+
 /// Left out if it is 0.
 pub(crate) fn number_field(tag: u32, number: i64) -> Option<UnknownTaggedField> {
     (number != 0).then(|| tagged_field(tag, &number.to_be_bytes()))
@@ -82,7 +85,9 @@ fn take_zone(data: &mut &[u8]) -> Option<Zone> {
     let (header, rest) = data.split_at_checked(length)?;
     *data = rest;
     let rule = DelayRule { header: str::from_utf8(header).ok()?.into(), is_read_committed };
-    let is_valid = (0..=last_offset).contains(&first_offset) && last_offset < i64::MAX;
+    let is_valid = (0..=last_offset).contains(&first_offset)
+        && last_offset < i64::MAX
+        && (0..=ZONE_COUNT_MAX).contains(&count);
     is_valid.then_some(Zone { first_offset, last_offset, next, count, delay_max_ms, rule })
 }
 
@@ -125,3 +130,20 @@ macro_rules! progress_from_wire {
 }
 
 pub(crate) use {batches_to_wire, progress_from_wire};
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_zone_with_an_impossible_count_is_refused() {
+        let is_read = |count| {
+            let rule = DelayRule { header: "due".into(), is_read_committed: false };
+            let next = Due { time_ms: 0, offset: 0 };
+            let zone = Zone { first_offset: 0, last_offset: 9, next, count, delay_max_ms: 1, rule };
+            let extension = Extension { zones: vec![zone], ..Extension::default() };
+            extension_in(&[extension_field(&extension)]).is_ok()
+        };
+        assert_eq!([0, 10, -1, i64::MAX].map(is_read), [true, true, false, false]);
+    }
+}

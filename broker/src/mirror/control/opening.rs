@@ -194,7 +194,7 @@ impl Mirrors {
             let progress = running.as_ref().map(|link| link.progress(&led.partition));
             let mut status = partition_status(&self.local, &led, progress.as_deref());
             let own_epoch = led.mirror.own_epoch.unwrap_or(0);
-            let copied = led.partition.log().end_of_epoch(own_epoch - 1);
+            let copied = led.partition.log().end_of_epoch(own_epoch.saturating_sub(1));
             let last_epoch = copied.map_or(-1, |end| end.epoch);
             status.end_offset =
                 copied.map_or_else(|| led.partition.log().log_end_offset(), |end| end.end_offset);

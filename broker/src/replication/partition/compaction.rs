@@ -19,7 +19,7 @@ impl Partition {
         });
     }
 
-    /// Takes [`Partition::cleaned_everywhere`] from the leader. Fails if the role has changed.
+    /// Takes `UnifiedLog::cleaned_everywhere` from the leader. Fails if the role has changed.
     pub(crate) fn note_cleaned_everywhere(
         &self,
         leader_epoch: i32,

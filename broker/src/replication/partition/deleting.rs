@@ -16,7 +16,7 @@ impl Partition {
     }
 
     /// Deletes the records before `offset`; -1 means all committed ones. Returns the new log start
-    /// offset, which counts after [`Partition::write_start`].
+    /// offset, which counts after `UnifiedLog::write_start`.
     pub(crate) fn delete_records_before(&self, offset: i64) -> Result<i64, ErrorCode> {
         if !self.leads_for_sure() {
             return Err(ErrorCode::NotLeaderOrFollower);

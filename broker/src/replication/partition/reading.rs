@@ -160,7 +160,7 @@ impl Partition {
         }
     }
 
-    /// [`Partition::end_of_epoch`] for consumers, who may have read more at the source of a mirror.
+    /// `UnifiedLog::end_of_epoch` for consumers, who may have read more at the source of a mirror.
     pub(crate) fn end_offset_for_leader_epoch(
         &self,
         leader_epoch: i32,

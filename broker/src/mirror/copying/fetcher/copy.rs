@@ -262,6 +262,11 @@ impl PartitionCopy {
             (self.offset, self.has_appended) = (Some(end), true);
         }
         if let Some(epoch) = new.later_epoch {
+            if epoch > rules::SOURCE_EPOCH_MAX {
+                return Err(CopyFailure::Local(format!(
+                    "a batch of the source has the leader epoch {epoch}, which is too high"
+                )));
+            }
             progress.need_epoch(epoch);
             return Err(CopyFailure::Wait);
         }
