@@ -333,6 +333,7 @@ impl RunningBroker {
         self.client.close().await;
         let replicas = self.parts.replicas.clone();
         let close = move || {
+            let _guard = replicas.logs().panics().guard();
             replicas.stop_moves();
             replicas.logs().close(broker_epoch.0);
         };

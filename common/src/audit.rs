@@ -22,6 +22,7 @@ use tracing::error;
 
 use crate::clock::wall_time_ms;
 use crate::log_throttle::LogThrottle;
+use crate::panics::PanicAlarm;
 use crate::text::printable_json;
 
 /// Bytes of lines that may wait for the disk: about four requests that create 10,000 ACLs each.
@@ -114,7 +115,7 @@ struct Line<'a, T> {
 
 impl AuditLog {
     /// Fails if the file cannot be written.
-    pub fn start(config: &AuditConfig) -> io::Result<Self> {
+    pub fn start(config: &AuditConfig, panics: &PanicAlarm) -> io::Result<Self> {
         let failed = |error: io::Error| {
             let path = config.file.display();
             let text = format!(
@@ -126,7 +127,8 @@ impl AuditLog {
         open(&config.file).map_err(failed)?;
         let (log, writer) = Self::new(config.clone());
         let thread = std::thread::Builder::new().name("audit-log".to_owned());
-        thread.spawn(move || writer.run()).map_err(failed)?;
+        let guard = panics.guard();
+        thread.spawn(move || guard.run(|| writer.run())).map_err(failed)?;
         Ok(log)
     }
 
@@ -313,7 +315,7 @@ mod tests {
     async fn a_failed_write_is_a_problem_until_one_succeeds() {
         let folder = tempfile::tempdir().unwrap();
         let config = config(&folder);
-        let log = AuditLog::start(&config).unwrap();
+        let log = AuditLog::start(&config, &PanicAlarm::default()).unwrap();
         std::fs::remove_file(&config.file).unwrap();
         std::fs::create_dir(&config.file).unwrap();
         log.record(AuditKind::Change, || json!({}));
@@ -328,7 +330,7 @@ mod tests {
     #[tokio::test]
     async fn a_clients_text_cannot_command_the_terminal() {
         let folder = tempfile::tempdir().unwrap();
-        let log = AuditLog::start(&config(&folder)).unwrap();
+        let log = AuditLog::start(&config(&folder), &PanicAlarm::default()).unwrap();
         let user = "a\u{1b}[2J\u{9b}2J\u{7f}\u{2028}\u{202e}";
         log.record(AuditKind::Denial, || json!({"user": user}));
         log.flush().await;

@@ -57,6 +57,11 @@ impl PanicGuard {
     pub fn run<T>(self, work: impl FnOnce() -> T) -> T {
         work()
     }
+
+    /// Runs `task` under this guard.
+    pub async fn watch<T>(self, task: impl Future<Output = T>) -> T {
+        task.await
+    }
 }
 
 impl Drop for PanicGuard {

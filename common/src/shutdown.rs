@@ -30,12 +30,8 @@ impl Shutdown {
         F: Future + Send + 'static,
         F::Output: Send + 'static,
     {
-        let guard = self.panics.guard();
         let task: BoxFuture<'static, F::Output> = Box::pin(task);
-        self.spawn_isolated(async move {
-            let _guard = guard;
-            task.await
-        })
+        self.spawn_isolated(self.panics.guard().watch(task))
     }
 
     /// [`Shutdown::spawn`] for the task of one connection or request. A panic ends only that task,

@@ -147,7 +147,8 @@ async fn run_member(config: Config) -> anyhow::Result<()> {
     }
     server.flush_audit_log().await;
     // Supervisors restart a process only if it exits, and many only if it exits with an error.
-    failure.map_or(Ok(()), |reason| Err(anyhow!("the member failed: {reason}")))
+    failure.map_or(Ok(()), |reason| Err(anyhow!("the member failed: {reason}")))?;
+    Ok(shutdown.panics().check()?)
 }
 
 #[cfg(test)]

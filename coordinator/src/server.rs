@@ -115,7 +115,8 @@ impl Server {
     ) -> Result<RunningServer, Error> {
         check_peer_key(&config)?;
         let kerberos = kerberos_acceptor(&config).await?;
-        let audit = config.access.audit.as_ref().map(AuditLog::start).transpose()?;
+        let start_audit = |audit| AuditLog::start(audit, shutdown.panics());
+        let audit = config.access.audit.as_ref().map(start_audit).transpose()?;
         let login_log = LoginLog::new(config.member_id, audit);
         let insecure = config.access.insecure_listeners.clone();
         let folders = std::slice::from_ref(&config.data_dir);

@@ -32,7 +32,7 @@ const COMMON: Order = &[
     ("mirror", &["types"]),
     ("acl", &["principal", "topic_name"]),
     ("role_requests", &["acl"]),
-    ("audit", &["clock", "log_throttle", "text"]),
+    ("audit", &["clock", "log_throttle", "panics", "text"]),
     ("config", &["text"]),
     ("jaas", &["config"]),
     ("java_pattern", &[]),

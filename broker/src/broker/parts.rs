@@ -152,7 +152,7 @@ pub(crate) async fn build(
         schemas,
         mirrors,
         tiering,
-        audit: audit::start(config)?,
+        audit: audit::start(config, background.panics())?,
         quotas,
         unread: limits.unread.clone(),
         descriptors: limits.descriptors.clone(),

@@ -12,6 +12,7 @@ use std::time::Duration;
 use ottla_common::cluster_tree::{BrokerDirectories, Endpoint, LogPosition, RegisteredLogDirs};
 use ottla_common::coordination::client::{Client, CoordinationClientError};
 use ottla_common::coordination::protocol::{CoordinationError, CreateMode};
+use ottla_common::panics;
 use ottla_common::shutdown::Shutdown;
 use ottla_common::types::{BrokerId, TopicId, TopicPartition, Uuid, Zxid};
 use ottla_metadata::image::MetadataImage;
@@ -139,6 +140,7 @@ impl DirectoryRecord {
         let floors: BTreeMap<Uuid, i64> = held.keys().map(|id| (*id, floor)).collect();
         let logs = self.logs.clone();
         let advanced = tokio::task::spawn_blocking(move || logs.advance_generations(&floors)).await;
+        let advanced = panics::propagate(advanced);
         // A directory that cannot be written keeps its generation.
         generations.extend(advanced.unwrap_or_default().into_iter().filter(|(_, g)| *g > floor));
         let retired = generations.iter().filter(|(id, _)| !directories.contains(*id));

@@ -25,6 +25,7 @@ use ottla_common::cluster_tree::{
 };
 use ottla_common::coordination::client::{Client, CoordinationClientError};
 use ottla_common::coordination::protocol::{CoordinationError, Op};
+use ottla_common::panics;
 use ottla_common::types::{BrokerId, TopicId, TopicPartition, Uuid, ZXID_STEP, Zxid};
 use ottla_metadata::image::MetadataImage;
 use ottla_storage::dir::log_dirs::LogDir;
@@ -443,7 +444,7 @@ impl Resignation {
                 continue;
             }
             let refetch = tokio::task::spawn_blocking(move || log.refetch_missing()).await;
-            if let Ok(Err(error)) = refetch {
+            if let Some(Err(error)) = panics::propagate(refetch) {
                 error!(partition = %name, %error, "the log lacks records and could not be cut");
             }
         }
@@ -474,7 +475,7 @@ impl Resignation {
             }
             warn!(partition = %name, "this copy may hold deleted keys: fetching all of it again");
             let empty = move || log.truncate_fully_and_start_at(log.offsets().start);
-            if let Ok(Err(error)) = tokio::task::spawn_blocking(empty).await {
+            if let Some(Err(error)) = panics::propagate(tokio::task::spawn_blocking(empty).await) {
                 error!(partition = %name, %error, "cannot empty an outdated log");
             }
         }

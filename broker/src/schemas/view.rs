@@ -101,7 +101,11 @@ impl Views {
         if !self.is_refreshing.swap(true, Ordering::Relaxed) {
             let views = self.clone();
             tasks::spawn(async move {
-                if views.catch_up(Instant::now()).await.is_err() {
+                // In a task of its own, so that a panic does not leave the flag set.
+                let behind = views.clone();
+                let catching_up =
+                    tasks::spawn(async move { behind.catch_up(Instant::now()).await });
+                if !matches!(catching_up.await, Ok(Ok(_))) {
                     tokio::time::sleep(RECENT).await;
                 }
                 views.is_refreshing.store(false, Ordering::Relaxed);

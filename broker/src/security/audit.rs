@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use ottla_common::audit::{AuditConfig, AuditLog};
+use ottla_common::panics::PanicAlarm;
 use ottla_metadata::config::BrokerConfig;
 use serde::Serialize;
 use serde_json::Value;
@@ -12,10 +13,10 @@ use serde_json::Value;
 use crate::error::Error;
 
 /// `None` if `audit.log.file` is not set.
-pub(crate) fn start(config: &BrokerConfig) -> Result<Option<AuditLog>, Error> {
+pub(crate) fn start(config: &BrokerConfig, panics: &PanicAlarm) -> Result<Option<AuditLog>, Error> {
     let Some(file) = config.authorization.audit_log_file.clone() else { return Ok(None) };
     let events = config.authorization.audit_log_events.clone();
-    let started = AuditLog::start(&AuditConfig { file, events });
+    let started = AuditLog::start(&AuditConfig { file, events }, panics);
     started.map(Some).map_err(|error| Error::Config(error.to_string()))
 }
 

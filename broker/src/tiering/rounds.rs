@@ -119,7 +119,6 @@ async fn settle_starts(service: &Service, mut all: Vec<Arc<Partition>>) {
             }
         }
     };
-    // A panic has been reported.
     panics::propagate(tasks::spawn_blocking(settle).await);
 }
 

@@ -153,6 +153,7 @@ impl Service {
     }
 }
 
+#[track_caller]
 pub(super) fn spawn_until_stopped(
     background: &Shutdown,
     task: impl Future<Output = ()> + Send + 'static,

@@ -108,7 +108,8 @@ impl PeerNetwork {
         // Set the members now, so that none is refused while this member loads its state.
         peers.set_members(&met.filter(|(_, address)| !address.is_empty()).collect());
         let soon = Arc::new(Notify::new());
-        let flushing = tasks::spawn(flush_soon(peers.clone(), Arc::clone(&soon)));
+        let guard = shutdown.panics().guard();
+        let flushing = tasks::spawn(guard.watch(flush_soon(peers.clone(), Arc::clone(&soon))));
         Self {
             peers,
             receiver,

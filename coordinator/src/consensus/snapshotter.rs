@@ -3,6 +3,7 @@
 //!
 //! The `Snapshotter` belongs to the runner that applies entries (`apply.rs`).
 
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
@@ -143,7 +144,12 @@ impl Snapshotter {
         let thread = thread.spawn(move || {
             platform().lower_thread_priority();
             let mut pace = Pace::new();
-            shared.take(&machine, &meta, &mut |step| pace.after(step));
+            let take = || shared.take(&machine, &meta, &mut |step| pace.after(step));
+            if let Err(panic) = catch_unwind(AssertUnwindSafe(take)) {
+                // A member may wait for this snapshot. The next one gets a new thread.
+                shared.files.send(SnapshotJob::Failed);
+                resume_unwind(panic);
+            }
         });
         match thread {
             Ok(thread) => self.thread = Some(thread),

@@ -76,8 +76,9 @@ impl Ensemble {
         let (ended, mut end) = oneshot::channel();
         events.set_runner(Arc::<EventLoop>::downgrade(&event_loop));
         let thread = std::thread::Builder::new().name("coordinator-raft".to_owned());
+        let guard = shutdown.panics().guard();
         let running = thread.spawn(move || {
-            event_loop.run();
+            guard.run(|| event_loop.run());
             let _ = ended.send(());
         });
         running.map_err(StartError::Thread)?;

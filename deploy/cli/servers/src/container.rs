@@ -47,7 +47,8 @@ pub fn run(broker: BrokerConfig, coordinator: Option<CoordinatorConfig>) -> anyh
         if let Some(member) = member {
             member.flush_audit_log().await;
         }
-        served
+        served?;
+        Ok(shutdown.panics().check()?)
     }))
 }
 

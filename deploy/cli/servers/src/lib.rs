@@ -136,7 +136,8 @@ async fn serve(options: &DevOptions, on_ready: OnReady<'_>) -> anyhow::Result<()
     // Brokers first: to hand over their leaderships, they need the coordinators.
     let outcome = until_stopped(brokers, Box::pin(stopped)).await;
     coordinator_shutdown.finish(STOP_TIMEOUT).await;
-    outcome
+    outcome?;
+    Ok(coordinator_shutdown.panics().check()?)
 }
 
 async fn start_broker(
