@@ -101,9 +101,38 @@ impl ManifestWriter {
             self.bucket.put(&object, content.into()).await?;
             manifest.pages.push(Page { object, end_offset });
         }
-        self.rank.sequence += 1;
+        self.rank.sequence = self.rank.sequence.checked_add(1).ok_or_else(|| {
+            BucketError::Refused(format!(
+                "an object in {} has the highest sequence number, so no manifest can follow it in \
+                 this leader epoch: restart the partition's leader",
+                self.key.manifests()
+            ))
+        })?;
         let name = self.rank.name(self.random.u64(..));
         self.bucket.put(&self.key.manifest(&name), format::wrap(&manifest.stored()).into()).await?;
         Ok(name)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_common::types::TopicId;
+
+    use super::*;
+    use crate::store::folder::FolderStore;
+
+    #[tokio::test]
+    async fn only_a_later_generation_follows_the_highest_sequence() {
+        let folder = ottla_testing::folder();
+        std::fs::create_dir(folder.path().join("owners")).unwrap();
+        let bucket = Bucket::new(Arc::new(FolderStore::new(folder.path().to_owned())), "cluster");
+        let key = PartitionKey { topic_id: TopicId::default(), partition: 0 };
+        let mut writer = ManifestWriter::new(bucket, key, 0);
+        let mut manifest = Manifest::empty(key, 0);
+        let found = Some(Rank { generation: 2, sequence: u64::MAX });
+        writer.stay_above(2, found);
+        assert!(matches!(writer.write(&mut manifest).await, Err(BucketError::Refused(_))));
+        writer.stay_above(3, found);
+        assert!(Rank::of(&writer.write(&mut manifest).await.unwrap()) > found);
     }
 }
