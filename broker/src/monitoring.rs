@@ -42,6 +42,7 @@ use tokio::sync::watch;
 use crate::handlers::APIS;
 use crate::handlers::shared::context::Parts;
 use crate::network::memory::MemoryBudget;
+use crate::replication::partition::leading::Leading;
 use crate::telemetry::clients::TelemetryFigures;
 use groups::GroupFigures;
 pub(crate) use server::start;
@@ -324,7 +325,7 @@ fn gauges(pages: &BrokerPages) -> Vec<GaugeFigure> {
     let held = parts.replicas.all();
     let (mut leaders, mut under_replicated, mut under_min_isr, mut at_min_isr) = (0, 0, 0, 0);
     for partition in &held {
-        let Some(isr) = partition.isr() else { continue };
+        let Some(isr) = partition.leading().map(Leading::isr) else { continue };
         let name = partition.topic_partition();
         let placed = image.topic(&name.topic).and_then(|topic| topic.partition(name.partition));
         let min_insync = partition.replica().settings().min_insync;

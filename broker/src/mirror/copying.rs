@@ -25,6 +25,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::link::{Led, Link};
 use super::rules;
 use super::source::Source;
+use crate::replication::partition::leading::Leading;
 use crate::replication::throttle::Throttle;
 use fetcher::{Assigned, Assignment, Fetcher};
 use findings::{Finding, Found};
@@ -170,11 +171,14 @@ impl Planner {
             if let Some(raised) = rules::raised_epoch(leader_epoch, source_epoch) {
                 find(Finding::LowEpoch(raised));
                 continue;
-            } else if !partition.leads_copy() {
+            } else if !partition.leading().is_some_and(Leading::copies) {
                 // The topic's node was put back by hand.
                 find(Finding::LowEpoch(leader_epoch.saturating_add(1)));
                 continue;
-            } else if may_cut && progress.agrees(leader_epoch) && partition.followers_agree() {
+            } else if may_cut
+                && progress.agrees(leader_epoch)
+                && partition.leading().is_some_and(Leading::followers_agree)
+            {
                 find(Finding::Agrees);
             }
             let began_empty = mirror.began_empty.contains(&name.partition);

@@ -26,6 +26,7 @@ use tokio::sync::oneshot;
 use super::Mirrors;
 use super::link::Link;
 use super::source::Source;
+use crate::replication::partition::leading::Leading;
 use crate::replication::partition::{ACKS_ALL, Partition};
 
 /// The last version of Produce that knows nothing of topic IDs and implicit transactions.
@@ -202,7 +203,8 @@ fn answers(
     let answer = |Batch { partition, records }: &Batch| {
         let name = partition.topic_partition();
         let answer = found.get(&(&*name.topic, name.partition));
-        let Some(answer) = answer.filter(|_| partition.leads_with_lease()) else {
+        let Some(answer) = answer.filter(|_| partition.leading().is_some_and(Leading::has_lease))
+        else {
             link.leaders_changed.notify_one();
             return failure(ErrorCode::RequestTimedOut, "The source has not confirmed the write.");
         };

@@ -364,7 +364,7 @@ impl Fetcher {
         let trimmed = std::mem::take(&mut *self.trimmed.lock());
         for (key, Trimmed { partition, leader_epoch, log_start_offset }) in trimmed {
             let backoff = self.fetching.rules.backoff;
-            match partition.take_start(leader_epoch, log_start_offset) {
+            match take_start(&partition, leader_epoch, log_start_offset) {
                 Ok(()) | Err(FollowError::NotFollowing(_)) => self.assignments.lock().touch(key),
                 Err(_) => self.assignments.lock().failed(key, backoff, Instant::now()),
             }
@@ -454,35 +454,52 @@ fn take_data(partition: &Partition, leader_epoch: i32, data: PartitionData) -> R
             if partition.log().log_end_offset() >= data.log_start_offset {
                 return Err(Problem::Leader(ErrorCode::OffsetOutOfRange));
             }
-            let start_over = || partition.start_over_at(leader_epoch, data.log_start_offset);
+            let start_over =
+                || partition.following(leader_epoch)?.start_over_at(data.log_start_offset);
             return Ok(tasks::block_in_place(start_over)?);
         }
         error @ ErrorCode::OffsetMovedToTieredStorage => {
             let start =
                 LocalStart::of(&data.unknown_tagged_fields).ok_or(Problem::Leader(error))?;
-            return Ok(tasks::block_in_place(|| partition.start_at_local(leader_epoch, &start))?);
+            return Ok(tasks::block_in_place(|| {
+                partition.following(leader_epoch)?.start_at_local(&start)
+            })?);
         }
         error => return Err(Problem::Leader(error)),
     }
     if data.diverging_epoch.epoch >= 0 {
         let at = &data.diverging_epoch;
         let diverging = EpochEnd { epoch: at.epoch, end_offset: at.end_offset };
-        tasks::block_in_place(|| partition.truncate_diverging(leader_epoch, diverging))?;
+        tasks::block_in_place(|| partition.following(leader_epoch)?.truncate_diverging(diverging))?;
         return Ok(());
     }
     // Before the high watermark moves, which may start a compaction.
-    partition.note_cleaned_everywhere(leader_epoch, cleaned_offset(&data.unknown_tagged_fields))?;
+    let cleaned = cleaned_offset(&data.unknown_tagged_fields);
+    if cleaned > 0 {
+        partition.following(leader_epoch)?.note_cleaned_everywhere(cleaned);
+    }
     let records = match data.records {
         Some(Records::Bytes(bytes)) => bytes,
         _ => Bytes::new(),
     };
     let (high_watermark, log_start_offset) = (data.high_watermark, data.log_start_offset);
-    let fetched = Fetched { leader_epoch, records, high_watermark, log_start_offset };
-    match partition.append_fetched(fetched) {
+    let fetched = Fetched { records, high_watermark, log_start_offset };
+    match partition.following(leader_epoch)?.append_fetched(fetched) {
         // Another response has brought these records already.
         Err(FollowError::Append(AppendError::OffsetsOutOfOrder { .. })) => Ok(()),
         taken => Ok(taken?),
     }
+}
+
+/// Brings the leader's log start offset to disk. Waits for syncs.
+fn take_start(partition: &Partition, leader_epoch: i32, offset: i64) -> Result<(), FollowError> {
+    let log = partition.log();
+    if offset > log.local().offsets().synced {
+        // Before the role is locked.
+        log.local().flush()?;
+    }
+    partition.following(leader_epoch)?.move_start(offset)?;
+    Ok(log.local().write_start()?)
 }
 
 fn key_of(partition: &Partition) -> Key {

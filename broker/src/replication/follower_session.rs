@@ -309,11 +309,18 @@ impl FollowerSession {
     pub(crate) fn take_committed(&self) -> Vec<(Key, Arc<Partition>)> {
         let mut state = self.state.lock();
         let keys = std::mem::take(&mut state.committed);
-        let partition = |key: &Key| {
-            let Entry { position, partition, .. } = state.entries.get(key)?;
-            partition.clone().ok().filter(|partition| partition.has_prefix(position.end()))
+        let entry = |key: Key| {
+            let Entry { position, partition, .. } = state.entries.get(&key)?;
+            Some((key, position.end(), partition.clone().ok()?))
         };
-        keys.into_iter().filter_map(|key| Some((key, partition(&key)?))).collect()
+        let entries: Vec<_> = keys.into_iter().filter_map(entry).collect();
+        // A partition's role is locked before a session, never after it.
+        drop(state);
+        entries
+            .into_iter()
+            .filter(|(_, end, partition)| partition.replica().has_prefix(*end, partition.is_copy()))
+            .map(|(key, _, partition)| (key, partition))
+            .collect()
     }
 
     /// Waits until there may be something to send, or another fetch has arrived.

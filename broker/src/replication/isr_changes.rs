@@ -123,7 +123,8 @@ impl IsrKeeper {
         let propose = |partition: Arc<Partition>| {
             let number = partition.topic_partition().partition;
             let disk = |id| image.disk_of(id, partition.topic_id(), number);
-            let is_needed = partition.isr()?.len() < partition.replica().settings().min_insync;
+            let isr = partition.leading()?.isr();
+            let is_needed = isr.len() < partition.replica().settings().min_insync;
             let is_welcome = |id: BrokerId, broker_epoch: BrokerEpoch| {
                 let broker = image.brokers.get(&id).filter(|broker| !broker.shutting_down);
                 broker.is_some_and(|broker| broker.broker_epoch == broker_epoch)

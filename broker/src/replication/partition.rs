@@ -1,60 +1,71 @@
 //! One partition on this broker: its role, and the operations that depend on it. Each locks the
-//! role, calls a part, unlocks and notifies. The parts cannot reach the role: the [`Replica`] with
-//! its [`UnifiedLog`], its part in the bucket and its watchers.
+//! role, calls a part, unlocks and notifies. The parts cannot lock the role: the [`Replica`] with
+//! its [`UnifiedLog`] and its watchers, and the guards `Leading`, `Following` and `Copying`.
 //!
-//! The log's own lock orders appends: when [`Partition::append`] returns, the records have their
-//! offsets. Appends, of leaders and followers alike, hold the role's lock for reading, so that a
-//! role change never happens in the middle of one.
+//! A guard holds the role for reading, so the role never changes in the middle of an append.
+//! Outside of this module its methods consume it; compute their arguments first, since a second
+//! read of the role would deadlock behind a waiting change.
 //!
-//! The replica manager passes the changes of each metadata image to `Partition::take_role`.
+//! Locks are taken in this order:
+//!
+//! 1. the role;
+//! 2. the planned cut of a copy, or the lock under which a move replaces the local log;
+//! 3. the leadership;
+//! 4. the local log's locks, which order appends;
+//! 5. the list of the followers' sessions, and then the state of one session.
+//!
+//! The one exception is the callback after a flush, which reads the role even if its thread does so
+//! already. A thread that holds the role for writing must therefore not call `Log::flush`.
 
-mod compaction;
-mod deleting;
+mod committing;
+pub(crate) mod copying;
 pub(crate) mod following;
 mod handover;
-mod leadership_status;
 pub(crate) mod leading;
 pub(crate) mod mirroring;
-mod moving;
 mod preparation;
 mod reader;
 mod reading;
 pub(crate) mod replica;
+mod role;
 mod route;
-mod stalls;
-mod tier;
-mod transactions;
+mod transitions;
+mod writing;
+
+#[cfg(test)]
+mod tests;
 
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Weak};
 
+use ottla_bucket::rules::LocalLog;
 use ottla_common::types::{BrokerEpoch, BrokerId, TopicId, TopicPartition, Zxid};
-use ottla_metadata::image::PartitionImage;
-use ottla_protocol::error_code::ErrorCode;
-use ottla_storage::error::StorageError;
 use ottla_storage::log::Log;
 use ottla_storage::log_manager::LogManager;
-use parking_lot::{Mutex, RwLock};
+use parking_lot::RwLock;
 
-use super::leadership::{Beginning, Leadership};
-use super::role::{CurrentRole, NextRole, next_role};
+use super::leadership::succession::{LeadershipStatus, Successor};
 use super::settings::PartitionSettings;
 use super::unified_log::UnifiedLog;
 use super::unified_log::remote_part::RemotePart;
 use super::watchers::Watchers;
+use copying::{CopyError, Copying};
+use following::Following;
 use handover::Handover;
+use leading::Leading;
 use mirroring::Intake;
 use replica::Replica;
+use role::{FollowerState, Role};
 
 pub use super::outcome::{
     AppendRefused, AppendRequest, Appended, Fetcher, Isolation, PartitionRead, ReadPurpose,
     ReadRefused, ReadRequest, Reader, TimestampedOffset, TransactionMarker,
 };
 pub use following::FollowError;
-pub use moving::MoveStep;
 pub use ottla_common::verification::{Verification, VerificationGuard};
 pub use ottla_storage::log::producers::verification::FirstWrite;
 pub(crate) use route::Route;
+pub use transitions::MoveStep;
 
 /// The `acks` value of a produce that waits for all in-sync replicas.
 pub(crate) const ACKS_ALL: i16 = -1;
@@ -76,45 +87,6 @@ pub struct Partition {
     replica: Replica,
 }
 
-enum Role {
-    Leader {
-        /// The first leader epoch of this broker's uninterrupted leadership. Everything appended
-        /// since then is still in the log.
-        since_epoch: i32,
-        leader_epoch: i32,
-        /// The broker epoch in which this broker took the leadership.
-        broker_epoch: BrokerEpoch,
-        leadership: Box<Mutex<Leadership>>,
-        intake: Intake,
-        /// Whether the leadership began with [`Intake::Copies`]. It then copies until it ends.
-        copies: bool,
-    },
-    Follower {
-        leader_epoch: i32,
-        leader: Option<BrokerId>,
-        intake: Intake,
-    },
-}
-
-impl Role {
-    fn current(&self) -> CurrentRole {
-        match *self {
-            Self::Leader { leader_epoch, since_epoch, broker_epoch, .. } => {
-                CurrentRole::Leader { leader_epoch, since_epoch, broker_epoch }
-            }
-            Self::Follower { leader_epoch, .. } => CurrentRole::Follower { leader_epoch },
-        }
-    }
-
-    fn leader_epoch(&self) -> i32 {
-        match self {
-            Self::Leader { leader_epoch, .. } | Self::Follower { leader_epoch, .. } => {
-                *leader_epoch
-            }
-        }
-    }
-}
-
 pub struct PartitionParts {
     pub topic_partition: TopicPartition,
     pub topic_id: TopicId,
@@ -131,7 +103,7 @@ impl Partition {
         let PartitionParts { topic_partition, topic_id, topic_czxid, log, shared, settings } =
             parts;
         let log = UnifiedLog::new(topic_partition, topic_id, log, shared.logs.clone());
-        let role = Role::Follower { leader_epoch: -1, leader: None, intake: Intake::Own };
+        let role = Role::without_leader(-1, Intake::Own);
         let partition = Arc::new(Self {
             topic_czxid: AtomicI64::new(topic_czxid.0),
             role: RwLock::new(role),
@@ -191,6 +163,35 @@ impl Partition {
         self.topic_czxid.store(czxid.0, Ordering::Relaxed);
     }
 
+    /// Applies new settings, starting with the next append.
+    pub fn configure(&self, settings: PartitionSettings) {
+        self.replica.settings.store(Arc::new(settings));
+        // Another `min.insync.replicas` or durability may let the high watermark advance.
+        self.in_sync_changed();
+    }
+
+    /// Locks the role if this broker leads.
+    pub(crate) fn leading(&self) -> Option<Leading<'_>> {
+        Leading::of(self.role.read(), &self.replica)
+    }
+
+    /// Locks the role if this broker follows in `leader_epoch`.
+    pub(crate) fn following(&self, leader_epoch: i32) -> Result<Following<'_>, FollowError> {
+        Following::of(self.role.read(), &self.replica, leader_epoch)
+            .ok_or(FollowError::NotFollowing(leader_epoch))
+    }
+
+    /// Locks the role if this broker leads a copy in `leader_epoch`, with its end at `end_offset`.
+    pub(crate) fn copying(
+        &self,
+        leader_epoch: i32,
+        end_offset: i64,
+    ) -> Result<Copying<'_>, CopyError> {
+        self.leading()
+            .and_then(|leading| Copying::of(leading, leader_epoch, end_offset))
+            .ok_or(CopyError::Outdated)
+    }
+
     /// The latest leader epoch that this broker knows.
     pub fn leader_epoch(&self) -> i32 {
         self.role.read().leader_epoch()
@@ -202,174 +203,48 @@ impl Partition {
 
     /// The leader epoch in which this broker leads the partition, if it does.
     pub fn leadership(&self) -> Option<i32> {
-        match &*self.role.read() {
-            Role::Leader { leader_epoch, .. } => Some(*leader_epoch),
-            Role::Follower { .. } => None,
-        }
+        Some(self.leading()?.state.leader_epoch)
     }
 
-    /// Applies new settings, starting with the next append.
-    pub fn configure(&self, settings: PartitionSettings) {
-        self.replica.settings.store(Arc::new(settings));
-        // Another `min.insync.replicas` or durability may let the high watermark advance.
-        self.in_sync_changed();
+    /// Whether this broker leads the partition and can prove that no other broker does.
+    pub(crate) fn leads_for_sure(&self) -> bool {
+        self.leading().is_some_and(|leading| leading.status() == LeadershipStatus::Certain)
     }
 
-    /// Takes the role that the image assigns, for this broker's registration `broker_epoch` (`None`
-    /// if it is not registered). Ignores images that are older than the partition's state. An ISR
-    /// change within the same leader epoch keeps the leadership.
-    pub(crate) fn take_role(
-        &self,
-        state: &PartitionImage,
-        broker_epoch: Option<BrokerEpoch>,
-        intake: Intake,
-    ) -> Result<(), StorageError> {
-        let mut role = self.lock_role(state)?;
-        // It belongs to the topic, so it holds even if the partition's state is outdated.
-        let (Role::Leader { intake: known, .. } | Role::Follower { intake: known, .. }) =
-            &mut *role;
-        *known = intake;
-        let mut next =
-            next_role(role.current(), state, self.replica.shared.broker_id, broker_epoch);
-        if next == NextRole::Unchanged {
-            return Ok(());
-        }
-        assert!(state.leader_epoch >= role.leader_epoch(), "the leader epoch goes back");
-        self.replica
-            .committed
-            .unclean_epoch
-            .store(state.unclean_epoch.unwrap_or(-1), Ordering::Relaxed);
-        let was_leader = matches!(*role, Role::Leader { .. });
-        if self
-            .replica
-            .waits_for_backup(state, matches!(next, NextRole::Lead { .. }) && !was_leader)
-        {
-            next = NextRole::Follow { leader: None };
-        }
-        if let NextRole::Follow { leader } = next {
-            if role.leader_epoch() < 0 {
-                self.replica.drop_outdated_copy(state)?;
-            }
-            if intake == Intake::Copies && state.leader_epoch > role.leader_epoch() {
-                self.replica.forget_unused_epoch()?;
-            }
-            if was_leader {
-                self.handover()
-                    .note_resignation(role.leader_epoch(), self.log().local().high_watermark());
-            }
-            *role = Role::Follower { leader_epoch: state.leader_epoch, leader, intake };
-            self.hold_tombstones(&role);
-            drop(role);
-            if was_leader {
-                self.watchers().leadership_ended();
-            } else {
-                self.watchers().waiters().look_again();
-            }
-            return Ok(());
-        }
-        let mut taken_out = Vec::new();
-        match (next, &mut *role) {
-            (
-                NextRole::KeepLeading { broker_epoch },
-                Role::Leader { leadership, broker_epoch: known, .. },
-            ) => {
-                *known = broker_epoch;
-                taken_out = leadership.lock().update(state);
-            }
-            (NextRole::Lead { since_epoch, broker_epoch }, _) => {
-                *role = self.begin_to_lead(state, broker_epoch, since_epoch, intake)?;
-            }
-            _ => unreachable!("only a leader keeps leading"),
-        }
-        self.hold_tombstones(&role);
-        drop(role);
-        // Followers that another writer removed from the ISR must report their positions again to
-        // rejoin. A new ISR may also advance the high watermark, or end the wait of a request.
-        self.watchers().ask_again(&taken_out);
-        self.in_sync_changed();
-        self.watchers().waiters().look_again();
-        // With disk durability, records from before can be committed only once they are flushed. An
-        // empty log needs no flush before its first record. A new topic may have thousands of them.
-        if self.log().log_end_offset() > 0 {
-            self.log().request_flush();
-        }
-        Ok(())
-    }
-
-    fn begin_to_lead(
-        &self,
-        state: &PartitionImage,
-        broker_epoch: BrokerEpoch,
-        since_epoch: i32,
-        intake: Intake,
-    ) -> Result<Role, StorageError> {
-        let copies = intake == Intake::Copies;
-        if copies {
-            self.replica.begin_to_copy(state, since_epoch)?;
-            self.replica.yield_to_bucket(state.leader_epoch)?;
-        } else {
-            self.replica.take_planned_cut();
-            self.replica.yield_to_bucket(state.leader_epoch)?;
-            self.log().local().assign_leader_epoch(state.leader_epoch)?;
-            self.replica.end_uploaded_transactions(state.leader_epoch)?;
-        }
-        assert!(since_epoch <= state.leader_epoch, "a leadership begins in a later epoch");
-        let offsets = self.log().local().offsets();
-        let beginning = Beginning {
-            broker_id: self.replica.shared.broker_id,
-            epoch_start_offset: offsets.end,
-            high_watermark: offsets.high_watermark,
+    /// The leader epoch and leader of the current role. Ignores a later election that only a
+    /// replica has reported: see `Leading::successor`.
+    pub fn elected(&self) -> Successor {
+        let role = self.role.read();
+        let leader = match &*role {
+            Role::Leader(_) => Some(self.replica.shared.broker_id),
+            Role::Follower(follower) => follower.leader,
         };
-        let leadership = Box::new(Mutex::new(Leadership::begin(beginning, state)));
-        Ok(Role::Leader {
-            since_epoch,
-            leader_epoch: state.leader_epoch,
-            broker_epoch,
-            leadership,
-            intake,
-            copies,
+        Successor { leader_epoch: role.leader_epoch(), leader }
+    }
+
+    /// The leader that this broker follows, and its leader epoch. `None` if this broker leads, if
+    /// there is no leader, or if the leader lacks committed records.
+    pub fn follows(&self) -> Option<(BrokerId, i32)> {
+        let role = self.role.read();
+        let FollowerState { leader_epoch, leader, .. } = *role.as_follower()?;
+        Some((leader.filter(|_| !self.replica.refuses(leader_epoch))?, leader_epoch))
+    }
+
+    /// Whether this replica refuses to follow its leader, because the leader lacks committed
+    /// records.
+    pub fn keeps_committed(&self) -> bool {
+        self.role.read().as_follower().is_some_and(|follower| {
+            follower.leader.is_some() && self.replica.refuses(follower.leader_epoch)
         })
     }
 
-    /// Takes the partition out of service and fails all waiting requests.
-    pub(crate) fn retire(&self) {
-        let mut role = self.role.write();
-        *role = Role::Follower {
-            leader_epoch: role.leader_epoch(),
-            leader: None,
-            intake: role.intake(),
-        };
-        drop(role);
-        self.watchers().leadership_ended();
+    /// Whether the partition holds the batches of another cluster.
+    pub(crate) fn is_copy(&self) -> bool {
+        self.role.read().is_copy()
     }
 
-    /// Checks the leader epoch that a client sent (KIP-320); -1 skips the check.
-    pub(crate) fn check_leader_epoch(&self, current_leader_epoch: i32) -> Result<(), ErrorCode> {
-        check_epoch(self.leader_epoch(), current_leader_epoch)
-    }
-
-    /// The first offset that is not committed, as far as this replica knows.
-    pub fn high_watermark(&self) -> i64 {
-        match &*self.role.read() {
-            Role::Leader { leadership, .. } => leadership.lock().high_watermark(),
-            Role::Follower { .. } => self.log().local().high_watermark(),
-        }
-    }
-
-    /// Called when more of the log is on disk. This matters with page-cache durability too: an
-    /// append from before a change of the topic's durability may still wait for the flush.
-    fn flushed(&self) {
-        self.advance();
-        self.watchers().signal_fetcher();
-    }
-}
-
-/// Compares a client's leader epoch with the known one.
-fn check_epoch(known: i32, current_leader_epoch: i32) -> Result<(), ErrorCode> {
-    match current_leader_epoch {
-        ..0 => Ok(()),
-        epoch if epoch < known => Err(ErrorCode::FencedLeaderEpoch),
-        epoch if epoch > known => Err(ErrorCode::UnknownLeaderEpoch),
-        _ => Ok(()),
+    /// The state of the local log, as the rules of the bucket need it.
+    pub(crate) fn local_log(&self) -> LocalLog {
+        self.log().tier().state(self.leader_epoch(), self.replica.unclean_epoch())
     }
 }

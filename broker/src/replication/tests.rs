@@ -4,6 +4,7 @@ mod cold_reads;
 mod rejoining;
 mod retries;
 mod tombstones;
+mod transactions;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -237,9 +238,13 @@ fn a_follower_is_told_of_a_log_that_it_has_cut_since() {
     append_one(&partition.log().local());
     // The log has only records of epoch 0; the answer was to a log with later epochs.
     let outdated = EpochEnd { epoch: 4, end_offset: 10 };
-    partition.truncate_diverging(-1, outdated).unwrap();
+    partition.following(-1).unwrap().truncate_diverging(outdated).unwrap();
     assert_eq!(partition.log().log_end_offset(), 1);
-    partition.truncate_diverging(-1, EpochEnd { epoch: 0, end_offset: 0 }).unwrap();
+    partition
+        .following(-1)
+        .unwrap()
+        .truncate_diverging(EpochEnd { epoch: 0, end_offset: 0 })
+        .unwrap();
     assert_eq!(partition.log().log_end_offset(), 0);
 }
 
@@ -257,8 +262,9 @@ fn a_follower_keeps_committed_records_that_its_leader_lacks() {
     }
     partition.log().local().set_high_watermark(2);
     partition.apply(&led_elsewhere(4, None), None).unwrap();
-    let cut =
-        |epoch, end_offset| partition.truncate_diverging(epoch, EpochEnd { epoch: 0, end_offset });
+    let cut = |epoch, end_offset| {
+        partition.following(epoch)?.truncate_diverging(EpochEnd { epoch: 0, end_offset })
+    };
     cut(4, 2).unwrap();
     assert_eq!(partition.log().log_end_offset(), 2, "what was not committed may go");
     let refused = cut(4, 1);
@@ -284,7 +290,11 @@ fn a_follower_gives_up_what_an_unclean_election_gave_up() {
     partition.log().local().set_high_watermark(1);
     // This replica was down during the unclean election, and another leader was elected since.
     partition.apply(&led_elsewhere(4, Some(2)), None).unwrap();
-    partition.truncate_diverging(4, EpochEnd { epoch: 0, end_offset: 0 }).unwrap();
+    partition
+        .following(4)
+        .unwrap()
+        .truncate_diverging(EpochEnd { epoch: 0, end_offset: 0 })
+        .unwrap();
     assert_eq!(partition.log().log_end_offset(), 0);
 }
 
@@ -603,13 +613,8 @@ fn a_follower_deletes_only_what_its_leader_has_deleted() {
         log.delete_old_segments(1_000_000).unwrap()
     };
     assert_eq!((delete(), log.local_start_offset()), (0, 0));
-    let fetched = Fetched {
-        leader_epoch: 0,
-        records: bytes::Bytes::new(),
-        high_watermark: 3,
-        log_start_offset: 2,
-    };
-    partition.append_fetched(fetched).unwrap();
+    let fetched = Fetched { records: bytes::Bytes::new(), high_watermark: 3, log_start_offset: 2 };
+    partition.following(0).unwrap().append_fetched(fetched).unwrap();
     assert_eq!((delete(), log.local_start_offset()), (2, 2));
     partition
         .apply(&PartitionImage { leader_epoch: 1, ..led_here() }, Some(BrokerEpoch(0)))

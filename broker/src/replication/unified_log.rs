@@ -3,7 +3,7 @@
 //!
 //! The *local* log is the part on disk. [`start`] says where the whole begins, [`reads`] and
 //! [`remote_part`] read the two parts, [`local_tier`] moves the border between them, and [`stalls`]
-//! contains the harm of a disk that hangs.
+//! keeps a disk that hangs from holding up the broker.
 
 pub(crate) mod local_tier;
 mod reads;

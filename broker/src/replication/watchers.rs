@@ -25,6 +25,13 @@ impl Watchers {
         &self.waiters
     }
 
+    /// Announces a leader's new high watermark. Call it without the role's lock, so that waking
+    /// delays no append, fetch or change of the role.
+    pub(super) fn committed(&self, high_watermark: i64) {
+        self.waiters.advanced(high_watermark);
+        self.tell_followers(FollowerUpdate::MoreCommitted);
+    }
+
     /// Ends the waiting produces and fetches, of followers too, with an error.
     pub(super) fn leadership_ended(&self) {
         self.waiters.fail(ErrorCode::NotLeaderOrFollower);

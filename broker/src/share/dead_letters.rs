@@ -217,7 +217,7 @@ async fn produce(
     // All other routes are a Produce request's, which also waits for the promotion of a mirror.
     if broker == peers.own_id()
         && let partition = surroundings.replicas.partition(&topic.name, number)?
-        && partition.route(image, false) == Route::Append
+        && Route::of(&partition, image, false) == Route::Append
     {
         let request = AppendRequest {
             records,

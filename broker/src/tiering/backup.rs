@@ -190,7 +190,9 @@ impl Backup {
     /// Backs up all that is left, for as long as that becomes less. No records may arrive.
     pub(super) async fn finish(&self) -> Result<(), BucketError> {
         let all = self.service.replicas.all();
-        while all.iter().filter(|partition| partition.flush_appended()).count() > 0 {
+        let flush =
+            |partition: &Partition| partition.replica().flush_appended(partition.is_leader());
+        while all.iter().filter(|partition| flush(partition)).count() > 0 {
             tokio::time::sleep(FLUSH_WAIT / 10).await;
         }
         // A large backlog must not use up the time of the other partitions.

@@ -175,7 +175,8 @@ impl Asker<'_> {
         let is_unstable =
             partition.log().last_stable_offset() < partition.log().figures().offsets.high_watermark;
         let tail = history.replicas.get(&key_of(partition))?.uncommitted;
-        let awaited = tail.map(|tail| partition.replicas_short_of(tail.end_offset));
+        let awaited =
+            tail.and_then(|tail| Some(partition.leading()?.replicas_short_of(tail.end_offset)));
         let (replica, now_ms) = (history.replicas.get(&key_of(partition))?, now_ms());
         let is_shown = |client: &ClientName| {
             let is_asked = self.query.client.as_deref().is_some_and(|name| client.is(name));

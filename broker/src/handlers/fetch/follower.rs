@@ -32,7 +32,7 @@ use crate::replication::fetch_sessions::{FINAL_EPOCH, INITIAL_EPOCH, NO_SESSION,
 use crate::replication::follower_session::{FollowerSession, Key, Listed, Position};
 use crate::replication::leadership::Ends;
 use crate::replication::leadership::succession::FETCH_WAIT_MAX_MS;
-use crate::replication::partition::leading::FollowerPosition;
+use crate::replication::partition::leading::{FollowerPosition, Leading};
 use crate::replication::partition::{
     Fetcher, Partition, PartitionRead, ReadPurpose, ReadRefused, ReadRequest, Reader,
 };
@@ -333,7 +333,7 @@ impl Fetch {
             partition.log().pause_after_read(read, read_began.elapsed()),
         );
         // Producers wait for this replica after all.
-        if !partition.commits() {
+        if !partition.leading().is_some_and(Leading::commits) {
             self.session.hurry(key);
         }
     }

@@ -157,7 +157,7 @@ impl ConsumerFetch {
     /// The follower in the consumer's rack from which it should read instead, if any.
     fn nearer(&self, partition: &Partition, wanted: &WantedPartition) -> Option<BrokerId> {
         let rack = self.rack.as_deref()?;
-        let in_sync = partition.in_sync_followers();
+        let in_sync = partition.leading()?.in_sync_followers();
         let leader = self.context.parts.broker_id;
         preferred(&self.context.image, leader, &in_sync, rack, wanted.fetch_offset)
     }

@@ -66,7 +66,8 @@ pub(super) async fn route(
         }
     };
     for batch in batches.iter_mut().filter(|batch| batch.route == Route::Append) {
-        batch.route = batch.partition.route(&context.image, request.transactional_id.is_some());
+        batch.route =
+            Route::of(&batch.partition, &context.image, request.transactional_id.is_some());
     }
     Some(permit)
 }

@@ -11,13 +11,14 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use ottla_common::clock::wall_time_ms;
-use ottla_common::types::BrokerId;
 use ottla_protocol::record_batch::{batches, last_gap_end};
 use ottla_storage::error::{AppendError, StorageError};
 use ottla_storage::formats::leader_epochs::EpochEnd;
 use ottla_storage::log::tier::ProducerSeed;
+use parking_lot::{MappedRwLockReadGuard, RwLockReadGuard};
 
-use super::{Partition, Role};
+use super::replica::Replica;
+use super::role::{FollowerState, Role};
 use crate::replication::divergence::cut_offset;
 use crate::replication::fetch_fields::LocalStart;
 
@@ -47,168 +48,133 @@ pub enum FollowError {
 /// One partition's data from a leader's response.
 #[derive(Clone, Debug)]
 pub(crate) struct Fetched {
-    /// The leader epoch of the request.
-    pub leader_epoch: i32,
     /// Whole batches; the first ones may be in the log already.
     pub records: Bytes,
     pub high_watermark: i64,
     pub log_start_offset: i64,
 }
 
-impl Partition {
-    /// The leader that this broker follows, and its leader epoch. `None` if this broker leads, if
-    /// there is no leader, or if the leader lacks committed records.
-    pub fn follows(&self) -> Option<(BrokerId, i32)> {
-        match &*self.role.read() {
-            Role::Follower { leader_epoch, leader, .. } => {
-                let leader = leader.filter(|_| !self.replica.refuses(*leader_epoch));
-                Some((leader?, *leader_epoch))
-            }
-            Role::Leader { .. } => None,
-        }
-    }
+/// Keeps a partition in the follower's role, in one leader epoch.
+pub(crate) struct Following<'a> {
+    state: MappedRwLockReadGuard<'a, FollowerState>,
+    replica: &'a Replica,
+}
 
-    /// Whether this replica refuses to follow its leader, because the leader lacks committed
-    /// records.
-    pub fn keeps_committed(&self) -> bool {
-        match &*self.role.read() {
-            Role::Follower { leader_epoch, leader: Some(_), .. } => {
-                self.replica.refuses(*leader_epoch)
-            }
-            Role::Follower { .. } | Role::Leader { .. } => false,
-        }
-    }
-
-    /// Refuses to truncate committed records, unless an unclean election has given them up since,
-    /// or the topic's config permits the loss.
-    pub(super) fn check_cut(&self, offset: i64, leader_epoch: i32) -> Result<(), FollowError> {
-        let high_watermark = self.log().local().high_watermark();
-        if offset >= high_watermark || self.replica.committed.may_be_lost.load(Ordering::Relaxed) {
-            return Ok(());
-        }
-        let newest = self.log().local().leader_epoch_for_offset(high_watermark - 1).unwrap_or(-1);
-        if self.replica.unclean_epoch() > newest {
-            return Ok(());
-        }
-        self.replica.committed.refused_epoch.store(leader_epoch, Ordering::Relaxed);
-        Err(FollowError::LacksCommitted { offset, high_watermark })
-    }
-
-    /// Runs `act` if this broker follows in `leader_epoch`. The role cannot change meanwhile.
-    pub(super) fn following<T>(
-        &self,
+impl<'a> Following<'a> {
+    pub(super) fn of(
+        role: RwLockReadGuard<'a, Role>,
+        replica: &'a Replica,
         leader_epoch: i32,
-        act: impl FnOnce() -> Result<T, FollowError>,
-    ) -> Result<T, FollowError> {
-        let role = self.role.read();
-        match &*role {
-            Role::Follower { leader_epoch: known, .. } if *known == leader_epoch => act(),
-            _ => Err(FollowError::NotFollowing(leader_epoch)),
-        }
+    ) -> Option<Self> {
+        let state = RwLockReadGuard::try_map(role, Role::as_follower).ok()?;
+        (state.leader_epoch == leader_epoch).then_some(Self { state, replica })
     }
 
     /// Appends the records that the leader sent, and updates the high watermark and log start.
-    /// Requests a flush with disk durability. Fails if the role has changed, the records do not
-    /// continue the log, or the disk fails.
-    pub(crate) fn append_fetched(&self, fetched: Fetched) -> Result<(), FollowError> {
-        let Fetched { leader_epoch, records, high_watermark, log_start_offset } = fetched;
-        self.following(leader_epoch, || {
-            // The offsets count even if this fails: on a full disk, only the new start makes room.
-            let appended = self.append_new(records, leader_epoch);
-            let known = self.log().local().high_watermark();
-            let high_watermark = self.log().local().set_high_watermark(high_watermark);
-            if high_watermark > known {
-                self.watchers().waiters().advanced(high_watermark);
-            }
-            // A log start beyond this replica's high watermark is ignored; a later response repeats
-            // it. The fetcher brings the starts of all its partitions to disk together.
-            self.log().note_leader_start(log_start_offset);
-            // This may wait for a sync, so with page-cache durability it is left to `take_start`.
-            if self.replica.needs_disk() {
-                self.log().local().move_start(log_start_offset)?;
-            }
-            Ok(appended?)
-        })
-    }
-
-    /// Brings the leader's log start offset to disk. Waits for syncs.
-    pub(crate) fn take_start(&self, leader_epoch: i32, offset: i64) -> Result<(), FollowError> {
-        if offset > self.log().local().offsets().synced {
-            // Before the role is locked.
-            self.log().local().flush()?;
+    /// Requests a flush with disk durability. Fails if the records do not continue the log, or if
+    /// the disk fails.
+    pub(crate) fn append_fetched(self, fetched: Fetched) -> Result<(), FollowError> {
+        let Fetched { records, high_watermark, log_start_offset } = fetched;
+        // The offsets count even if this fails: on a full disk, only the new start makes room.
+        let appended = self.append_new(records);
+        let known = self.replica.log.local().high_watermark();
+        let high_watermark = self.replica.log.local().set_high_watermark(high_watermark);
+        if high_watermark > known {
+            self.replica.watchers.waiters().advanced(high_watermark);
         }
-        self.following(leader_epoch, || Ok(self.log().local().move_start(offset).map(drop)?))?;
-        Ok(self.log().local().write_start()?)
+        // A log start beyond this replica's high watermark is ignored; a later response repeats
+        // it. The fetcher brings the starts of all its partitions to disk together.
+        self.replica.log.note_leader_start(log_start_offset);
+        // This may wait for a sync, so with page-cache durability it is left to `move_start`.
+        if self.replica.needs_disk() {
+            self.replica.log.local().move_start(log_start_offset)?;
+        }
+        Ok(appended?)
     }
 
-    fn append_new(&self, records: Bytes, leader_epoch: i32) -> Result<(), AppendError> {
-        let records = new_records(records, self.log().log_end_offset(), leader_epoch)?;
+    fn append_new(&self, records: Bytes) -> Result<(), AppendError> {
+        let records =
+            new_records(records, self.replica.log.log_end_offset(), self.state.leader_epoch)?;
         if !records.is_empty() {
-            let log = self.log().local();
+            let log = self.replica.log.local();
             // The leader's cleaner has been there.
             let gap_end = || last_gap_end(records.clone(), log.log_end_offset());
             let gap_end = log.config().cleanup_compact.then(gap_end).flatten();
-            let info =
-                self.log().append_watched(|log| log.append_as_follower(records, wall_time_ms()));
+            let info = self
+                .replica
+                .log
+                .append_watched(|log| log.append_as_follower(records, wall_time_ms()));
             if let Some(offset) = gap_end {
                 log.note_expired(offset);
             }
             let info = info?;
             if self.replica.needs_disk() || info.flush_due {
-                self.log().request_flush();
+                self.replica.log.request_flush();
             }
         }
         Ok(())
     }
 
-    /// Truncates the records that the leader does not have. Fails if the role has changed, if
-    /// committed records would be lost, or if the disk fails.
-    pub(crate) fn truncate_diverging(
-        &self,
-        leader_epoch: i32,
-        diverging: EpochEnd,
-    ) -> Result<(), FollowError> {
-        self.following(leader_epoch, || {
-            let known = |epoch| self.log().local().end_offset_for_leader_epoch(epoch);
-            match cut_offset(diverging, known) {
-                Some(offset) => {
-                    self.check_cut(offset, leader_epoch)?;
-                    Ok(self.log().local().truncate_to(offset)?)
-                }
-                None => Ok(()),
+    /// Takes the leader's log start offset. May wait for a sync.
+    pub(crate) fn move_start(self, offset: i64) -> Result<(), StorageError> {
+        self.replica.log.local().move_start(offset).map(drop)
+    }
+
+    /// Takes `UnifiedLog::cleaned_everywhere` from the leader.
+    pub(crate) fn note_cleaned_everywhere(self, offset: i64) {
+        self.replica.log.local().set_cleaned_elsewhere(offset);
+    }
+
+    /// Truncates the records that the leader does not have. Fails if committed records would be
+    /// lost, or if the disk fails.
+    pub(crate) fn truncate_diverging(self, diverging: EpochEnd) -> Result<(), FollowError> {
+        let known = |epoch| self.replica.log.local().end_offset_for_leader_epoch(epoch);
+        match cut_offset(diverging, known) {
+            Some(offset) => {
+                self.check_cut(offset)?;
+                Ok(self.replica.log.local().truncate_to(offset)?)
             }
-        })
+            None => Ok(()),
+        }
     }
 
     /// Empties the log and restarts it at the leader's log start offset, because the leader no
     /// longer has the records after this log's end.
-    pub(crate) fn start_over_at(&self, leader_epoch: i32, offset: i64) -> Result<(), FollowError> {
-        self.following(leader_epoch, || {
-            Ok(self.log().local().truncate_fully_and_start_at(offset)?)
-        })
+    pub(crate) fn start_over_at(self, offset: i64) -> Result<(), FollowError> {
+        Ok(self.replica.log.local().truncate_fully_and_start_at(offset)?)
     }
 
-    /// As a follower: leaves the records before the leader's local start to the bucket.
-    pub(crate) fn start_at_local(
-        &self,
-        leader_epoch: i32,
-        start: &LocalStart,
-    ) -> Result<(), FollowError> {
-        if self.remote_part().attached().is_none_or(|remote| remote.is_wrong()) {
+    /// Leaves the records before the leader's local start to the bucket.
+    pub(crate) fn start_at_local(self, start: &LocalStart) -> Result<(), FollowError> {
+        if self.replica.remote_part.attached().is_none_or(|remote| remote.is_wrong()) {
             return Err(FollowError::NoBucket);
         }
-        self.following(leader_epoch, || {
-            let log = self.log().local();
-            let is_known = log.latest_leader_epoch().is_none_or(|last| last >= start.leader_epoch);
-            // The answer to an earlier request.
-            if log.log_end_offset() >= start.offset && is_known {
-                return Ok(());
-            }
-            self.check_cut(start.offset, leader_epoch)?;
-            self.log().note_leader_start(0);
-            let producers = ProducerSeed::decode(&start.producers).unwrap_or_default();
-            Ok(log.continue_at(start.offset, -1, producers)?)
-        })
+        let log = self.replica.log.local();
+        let is_known = log.latest_leader_epoch().is_none_or(|last| last >= start.leader_epoch);
+        // The answer to an earlier request.
+        if log.log_end_offset() >= start.offset && is_known {
+            return Ok(());
+        }
+        self.check_cut(start.offset)?;
+        self.replica.log.note_leader_start(0);
+        let producers = ProducerSeed::decode(&start.producers).unwrap_or_default();
+        Ok(log.continue_at(start.offset, -1, producers)?)
+    }
+
+    /// Refuses to truncate committed records, unless an unclean election has given them up since,
+    /// or the topic's config permits the loss.
+    fn check_cut(&self, offset: i64) -> Result<(), FollowError> {
+        let high_watermark = self.replica.log.local().high_watermark();
+        if offset >= high_watermark || self.replica.committed.may_be_lost.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        let newest =
+            self.replica.log.local().leader_epoch_for_offset(high_watermark - 1).unwrap_or(-1);
+        if self.replica.unclean_epoch() > newest {
+            return Ok(());
+        }
+        self.replica.committed.refused_epoch.store(self.state.leader_epoch, Ordering::Relaxed);
+        Err(FollowError::LacksCommitted { offset, high_watermark })
     }
 }
 
@@ -223,7 +189,8 @@ fn new_records(
     log_end_offset: i64,
     leader_epoch: i32,
 ) -> Result<Bytes, AppendError> {
-    let (mut known_size, mut size) = (0, 0);
+    let mut known_size = 0;
+    let mut size = 0;
     for batch in batches(records.clone()) {
         let batch = batch.map_err(|error| AppendError::CorruptMessage(error.to_string()))?;
         if batch.header.partition_leader_epoch > leader_epoch {

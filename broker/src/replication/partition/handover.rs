@@ -29,17 +29,20 @@ pub(crate) struct Resigned {
 }
 
 impl Handover {
-    /// Begins or ends the wait, and returns whether the replica waits. `beginning` is the leader
-    /// epoch in which it would begin to lead, if it has a bucket.
-    pub(super) fn decide_wait(&self, beginning: Option<i32>, is_unclean: bool) -> bool {
+    /// Decides whether the replica waits before it begins to lead in this epoch.
+    pub(super) fn decide_wait(&self, leader_epoch: i32, is_unclean: bool) -> bool {
         let mut state = self.state.lock();
-        let may_lack_records = is_unclean || state.damaged_epoch == beginning;
-        state.awaited_epoch =
-            beginning.filter(|_| may_lack_records && state.salvaged_epoch != beginning);
-        state.awaited_epoch.is_some()
+        let may_lack_records = is_unclean || state.damaged_epoch == Some(leader_epoch);
+        let waits = may_lack_records && state.salvaged_epoch != Some(leader_epoch);
+        state.awaited_epoch = waits.then_some(leader_epoch);
+        waits
     }
 
-    /// Whether to abort the open transactions now. A wish during the wait is kept until it ends.
+    pub(super) fn cancel_wait(&self) {
+        self.state.lock().awaited_epoch = None;
+    }
+
+    /// Whether to abort the open transactions now. During the wait, that is deferred until it ends.
     pub(super) fn is_abort_due(&self, is_wanted: bool) -> bool {
         let mut state = self.state.lock();
         let is_wanted = is_wanted || state.aborts_when_leading;

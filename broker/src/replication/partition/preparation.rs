@@ -2,20 +2,59 @@
 
 use ottla_bucket::rules;
 use ottla_common::clock::wall_time_ms;
+use ottla_common::types::BrokerEpoch;
 use ottla_common::verification::Verification;
 use ottla_metadata::image::PartitionImage;
 use ottla_protocol::records::{BatchOptions, EndTransactionMarker};
 use ottla_storage::error::{AppendError, StorageError};
 use ottla_storage::log::tier::ProducerSeed;
 use ottla_storage::log::{AppendOrigin, LeaderAppend};
+use parking_lot::Mutex;
 use tracing::{info, warn};
 
-use super::mirroring::Cut;
+use super::mirroring::{Cut, Intake, PlannedCut};
 use super::replica::Replica;
+use super::role::LeaderState;
+use crate::replication::leadership::{Beginning, Leadership};
 
 impl Replica {
+    pub(super) fn begin_to_lead(
+        &self,
+        state: &PartitionImage,
+        broker_epoch: BrokerEpoch,
+        since_epoch: i32,
+        intake: Intake,
+    ) -> Result<LeaderState, StorageError> {
+        let copies = intake == Intake::Copies;
+        if copies {
+            self.begin_to_copy(state, since_epoch)?;
+            self.yield_to_bucket(state.leader_epoch)?;
+        } else {
+            self.take_planned_cut();
+            self.yield_to_bucket(state.leader_epoch)?;
+            self.log.local().assign_leader_epoch(state.leader_epoch)?;
+            self.end_uploaded_transactions(state.leader_epoch)?;
+        }
+        assert!(since_epoch <= state.leader_epoch, "a leadership begins in a later epoch");
+        let offsets = self.log.local().offsets();
+        let beginning = Beginning {
+            broker_id: self.shared.broker_id,
+            epoch_start_offset: offsets.end,
+            high_watermark: offsets.high_watermark,
+        };
+        let leadership = Box::new(Mutex::new(Leadership::begin(beginning, state)));
+        Ok(LeaderState {
+            since_epoch,
+            leader_epoch: state.leader_epoch,
+            broker_epoch,
+            leadership,
+            intake,
+            copies,
+        })
+    }
+
     /// As a leadership begins: starts the log over at the bucket's end if the bucket wins.
-    pub(super) fn yield_to_bucket(&self, leader_epoch: i32) -> Result<(), StorageError> {
+    fn yield_to_bucket(&self, leader_epoch: i32) -> Result<(), StorageError> {
         let log = self.log.local();
         let state = self.log.tier().state(leader_epoch, self.unclean_epoch());
         let pointer = self.log.pointer().filter(|_| self.remote_part.attached().is_some());
@@ -27,11 +66,10 @@ impl Replica {
             return Ok(());
         }
         let (partition, offset) = (self.log.topic_partition(), pointer.end_offset);
-        match state.start < state.end {
-            true => {
-                warn!(%partition, offset, "the log lacks records of the bucket: continuing there")
-            }
-            false => info!(%partition, offset, "continuing behind the records in the bucket"),
+        if state.start < state.end {
+            warn!(%partition, offset, "the log lacks records of the bucket: continuing there");
+        } else {
+            info!(%partition, offset, "continuing behind the records in the bucket");
         }
         let mut producers = ProducerSeed::default();
         for open in &pointer.unended {
@@ -43,14 +81,15 @@ impl Replica {
 
     /// As a leadership begins: ends the transactions whose markers were lost with other replicas.
     /// Their coordinators have finished with them.
-    pub(super) fn end_uploaded_transactions(&self, leader_epoch: i32) -> Result<(), StorageError> {
+    fn end_uploaded_transactions(&self, leader_epoch: i32) -> Result<(), StorageError> {
         let Some(pointer) = self.log.pointer().filter(|pointer| !pointer.unended.is_empty()) else {
             return Ok(());
         };
         let (log, now_ms) = (self.log.local(), wall_time_ms());
         for open in log.active_producers() {
             let is_uploaded = (0..pointer.end_offset).contains(&open.current_txn_start_offset);
-            let decided = pointer.unended.iter().find(|it| it.producer_id == open.producer_id);
+            let decided =
+                pointer.unended.iter().find(|unended| unended.producer_id == open.producer_id);
             let Some(decided) = decided.filter(|_| is_uploaded) else { continue };
             let (producer_id, producer_epoch) = (open.producer_id, open.producer_epoch);
             let options = BatchOptions { producer_id, producer_epoch, ..BatchOptions::default() };
@@ -75,27 +114,26 @@ impl Replica {
         Ok(())
     }
 
-    pub(super) fn take_planned_cut(&self) -> Option<(i32, Cut)> {
+    fn take_planned_cut(&self) -> Option<PlannedCut> {
         self.mirroring.planned.lock().take()
     }
 
     /// Prepares the log for a leadership that copies.
-    pub(super) fn begin_to_copy(
-        &self,
-        state: &PartitionImage,
-        since_epoch: i32,
-    ) -> Result<(), StorageError> {
+    fn begin_to_copy(&self, state: &PartitionImage, since_epoch: i32) -> Result<(), StorageError> {
         let planned = self.take_planned_cut();
         if since_epoch == state.leader_epoch {
             self.note_source_end(i64::MAX);
         }
         let log = self.log.local();
-        match planned.filter(|(at, _)| since_epoch <= *at && state.unclean_epoch > Some(*at)) {
-            Some((_, Cut::From(offset))) => {
+        let due = planned.filter(|planned| {
+            since_epoch <= planned.leader_epoch && state.unclean_epoch > Some(planned.leader_epoch)
+        });
+        match due.map(|planned| planned.cut) {
+            Some(Cut::From(offset)) => {
                 self.log.note_cut(state.leader_epoch, offset);
                 log.truncate_to(offset)
             }
-            Some((_, Cut::StartOver(offset))) => {
+            Some(Cut::StartOver(offset)) => {
                 self.log.note_cut(state.leader_epoch, 0);
                 log.truncate_fully_and_start_at(offset)
             }
@@ -131,10 +169,14 @@ impl Replica {
     /// Whether a replica has to wait before it takes this state. `begins` says that it would begin
     /// to lead.
     pub(super) fn waits_for_backup(&self, state: &PartitionImage, begins: bool) -> bool {
-        let remote = self.remote_part.attached().filter(|_| begins);
-        let is_unclean = remote.is_some() && self.is_newly_unclean();
-        let waits = self.handover.decide_wait(remote.map(|_| state.leader_epoch), is_unclean);
-        remote.filter(|_| waits).inspect(|remote| remote.awaited.notify_one());
+        let Some(remote) = self.remote_part.attached().filter(|_| begins) else {
+            self.handover.cancel_wait();
+            return false;
+        };
+        let waits = self.handover.decide_wait(state.leader_epoch, self.is_newly_unclean());
+        if waits {
+            remote.awaited.notify_one();
+        }
         waits
     }
 }

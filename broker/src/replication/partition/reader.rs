@@ -19,7 +19,7 @@ use ottla_storage::log::Log;
 use ottla_storage::log::reader::LogReadError;
 
 use super::{Isolation, Partition, PartitionRead, ReadPurpose, ReadRefused, ReadRequest, Reader};
-use crate::replication::divergence::LogEnd;
+use crate::replication::divergence::{LogEnd, divergence};
 use crate::replication::unified_log::remote_part::RemoteOutcome;
 
 /// A download may leave the cache before it is read, and a manifest may be replaced.
@@ -138,13 +138,15 @@ impl Partition {
         };
         if let ReadPurpose::Fetch(fetcher) = purpose {
             let end = LogEnd { offset, epoch: fetcher.last_fetched_epoch };
-            if reader != Reader::Follower && self.is_ahead_of_copy(end) {
+            let is_copy = self.is_copy();
+            if reader != Reader::Follower && is_copy && self.replica.is_ahead_of_copy(end) {
                 return Ok(Some(read));
             }
             if reader == Reader::Follower && self.log().is_before_local(end) {
                 return Err(ErrorCode::OffsetMovedToTieredStorage.into());
             }
-            read.diverging_epoch = self.divergence(end);
+            read.diverging_epoch =
+                divergence(end, |epoch| self.replica.end_for_follower(epoch, is_copy));
             if read.diverging_epoch.is_some() {
                 return Ok(Some(read));
             }

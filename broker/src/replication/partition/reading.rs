@@ -6,13 +6,19 @@ use std::sync::Arc;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_storage::formats::leader_epochs::EpochEnd;
 
-use super::{Isolation, Partition, Reader, Role, TimestampedOffset, check_epoch};
-use crate::replication::divergence::{LogEnd, divergence, is_prefix};
+use super::leading::Leading;
+use super::role::{Role, check_epoch};
+use super::{Isolation, Partition, Reader, TimestampedOffset};
 use crate::replication::leadership::succession::LeadershipStatus;
 use crate::replication::outcome;
 use crate::replication::waiting::FetchWaiter;
 
 impl Partition {
+    /// Checks the leader epoch that a client sent (KIP-320); -1 skips the check.
+    pub(crate) fn check_leader_epoch(&self, current_leader_epoch: i32) -> Result<(), ErrorCode> {
+        check_epoch(self.leader_epoch(), current_leader_epoch)
+    }
+
     /// Checks that this replica can serve a client with the given leader epoch: as the leader or,
     /// if allowed, as a follower.
     pub(crate) fn check_serves(
@@ -23,10 +29,22 @@ impl Partition {
         let role = self.role.read();
         check_epoch(role.leader_epoch(), current_leader_epoch)?;
         let serves = match &*role {
-            Role::Leader { .. } => self.leadership_status(&role) == LeadershipStatus::Certain,
-            Role::Follower { leader, .. } => follower_allowed && leader.is_some(),
+            Role::Leader(_) => Leading::of(role, &self.replica)
+                .is_some_and(|leading| leading.status() == LeadershipStatus::Certain),
+            Role::Follower(follower) => follower_allowed && follower.leader.is_some(),
         };
         if serves { Ok(()) } else { Err(ErrorCode::NotLeaderOrFollower) }
+    }
+
+    /// Checks that followers with this leader epoch may fetch here. They may even while the
+    /// leadership is in doubt, since their fetches are what resolves the doubt.
+    pub(super) fn check_leads(&self, current_leader_epoch: i32) -> Result<(), ErrorCode> {
+        let role = self.role.read();
+        check_epoch(role.leader_epoch(), current_leader_epoch)?;
+        match &*role {
+            Role::Leader(leader) if leader.leadership.lock().successor().is_none() => Ok(()),
+            _ => Err(ErrorCode::NotLeaderOrFollower),
+        }
     }
 
     /// The offset up to which the reader may read, exclusive.
@@ -36,19 +54,6 @@ impl Partition {
             Reader::Consumer(Isolation::ReadCommitted) => self.log().last_stable_offset(),
             Reader::Follower => self.log().log_end_offset(),
         }
-    }
-
-    /// The point from which the reader's log differs from this one, given the end of the reader's
-    /// log; `None` if it does not.
-    pub(super) fn divergence(&self, end: LogEnd) -> Option<EpochEnd> {
-        divergence(end, |epoch| self.end_for_follower(epoch))
-    }
-
-    /// Whether a follower's log with this end is a prefix of this log.
-    pub(crate) fn has_prefix(&self, end: LogEnd) -> bool {
-        let log_end_offset = self.log().log_end_offset();
-        !self.log().is_before_local(end)
-            && is_prefix(end, log_end_offset, |epoch| self.end_for_follower(epoch))
     }
 
     /// Estimates the bytes available to a reader at `offset`. Cheap; used for `min_bytes`.
@@ -115,7 +120,7 @@ impl Partition {
         };
         // After an election, the new leader's high watermark may lag behind what earlier leaders
         // committed. Returning it would make the end offset go backwards (KIP-207).
-        let is_settled = self.has_caught_up_with_its_epoch();
+        let is_settled = self.leading().is_none_or(Leading::has_caught_up_with_its_epoch);
         let at = |offset: i64, leader_epoch: Option<i32>| TimestampedOffset {
             offset,
             timestamp: -1,
@@ -150,16 +155,6 @@ impl Partition {
         Ok(found)
     }
 
-    fn has_caught_up_with_its_epoch(&self) -> bool {
-        match &*self.role.read() {
-            Role::Leader { leadership, .. } => {
-                let leadership = leadership.lock();
-                leadership.high_watermark() >= leadership.epoch_start_offset()
-            }
-            Role::Follower { .. } => true,
-        }
-    }
-
     /// `UnifiedLog::end_of_epoch` for consumers, who may have read more at the source of a mirror.
     pub(crate) fn end_offset_for_leader_epoch(
         &self,
@@ -168,9 +163,11 @@ impl Partition {
         if let Some(end) = self.remote_part().end_of_evicted_epoch(leader_epoch) {
             return Ok(Some(end));
         }
-        Ok(self
-            .open_epoch_of_copy(leader_epoch)
-            .transpose()?
-            .or_else(|| self.log().end_of_epoch(leader_epoch)))
+        if self.is_copy()
+            && let Some(end) = self.replica.open_epoch_of_copy(leader_epoch)
+        {
+            return end.map(Some);
+        }
+        Ok(self.log().end_of_epoch(leader_epoch))
     }
 }

@@ -1,5 +1,5 @@
-//! What a replica has in every role. It cannot reach the role, so its methods are safe to call
-//! while that is locked.
+//! What a replica has in every role. It cannot lock the role, so its methods may be called
+//! under that lock.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicUsize, Ordering};
@@ -8,10 +8,12 @@ use arc_swap::ArcSwap;
 use ottla_bucket::rules;
 use ottla_common::cluster_tree::RemoteLog;
 use ottla_metadata::limits::UNFLUSHED_SIZE_MAX;
+use ottla_storage::formats::leader_epochs::EpochEnd;
 
 use super::Shared;
 use super::handover::Handover;
 use super::mirroring::Mirroring;
+use crate::replication::divergence::{LogEnd, is_prefix, mirrored_end_of};
 use crate::replication::follower_session::FollowerUpdate;
 use crate::replication::leadership::Ends;
 use crate::replication::settings::{Durability, PartitionSettings};
@@ -191,7 +193,34 @@ impl Replica {
         }
     }
 
-    pub(crate) fn note_source_end(&self, offset: i64) {
-        self.mirroring.source_end_offset.store(offset, Ordering::Relaxed);
+    /// Where an epoch ends, as the leader tells its followers.
+    pub(super) fn end_for_follower(&self, epoch: i32, is_copy: bool) -> Option<EpochEnd> {
+        let log = self.log.local();
+        let end_of = |epoch| log.end_offset_for_leader_epoch(epoch);
+        if !is_copy {
+            return end_of(epoch);
+        }
+        mirrored_end_of(epoch, log.latest_leader_epoch(), log.log_end_offset(), end_of)
+    }
+
+    /// Whether a follower's log with this end is a prefix of this log.
+    pub(crate) fn has_prefix(&self, end: LogEnd, is_copy: bool) -> bool {
+        let log_end_offset = self.log.log_end_offset();
+        !self.log.is_before_local(end)
+            && is_prefix(end, log_end_offset, |epoch| self.end_for_follower(epoch, is_copy))
+    }
+
+    /// Asks for a flush if a record that this replica took as a leader waits for one.
+    pub(crate) fn flush_appended(&self, is_leader: bool) -> bool {
+        let log = self.log.local();
+        let offsets = log.offsets();
+        let works = !self.log.is_stalled() && log.dir().offline_reason().is_none();
+        let resigned_at = self.handover.resigned().map_or(0, |resigned| resigned.high_watermark);
+        let end = if is_leader { offsets.end } else { resigned_at.min(offsets.end) };
+        let is_behind = works && offsets.flushed < end;
+        if is_behind {
+            self.log.request_flush();
+        }
+        is_behind
     }
 }

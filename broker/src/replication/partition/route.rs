@@ -4,6 +4,7 @@ use ottla_common::mirror::{MirrorState, StopReason};
 use ottla_metadata::image::MetadataImage;
 use ottla_protocol::error_code::ErrorCode;
 
+use super::leading::Leading;
 use super::{AppendRefused, Partition};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,19 +16,19 @@ pub(crate) enum Route {
     Refuse(AppendRefused),
 }
 
-impl Partition {
-    pub(crate) fn route(&self, image: &MetadataImage, is_transactional: bool) -> Route {
-        let name = &self.topic_partition().topic;
+impl Route {
+    pub(crate) fn of(partition: &Partition, image: &MetadataImage, is_transactional: bool) -> Self {
+        let name = &partition.topic_partition().topic;
         let Some(mirror) = image.mirrors.topic(name).filter(|mirror| !mirror.state.is_open())
         else {
-            return Route::Append;
+            return Self::Append;
         };
-        if !self.leads_with_lease() {
-            return Route::Refuse(ErrorCode::NotLeaderOrFollower.into());
+        if !partition.leading().is_some_and(Leading::has_lease) {
+            return Self::Refuse(ErrorCode::NotLeaderOrFollower.into());
         }
         if mirror.state != MirrorState::Mirroring {
             let text = format!("Topic {name} is being opened for writes.");
-            return Route::Refuse(AppendRefused::because(ErrorCode::NotEnoughReplicas, text));
+            return Self::Refuse(AppendRefused::because(ErrorCode::NotEnoughReplicas, text));
         }
         let forwards = image.mirrors.link(&mirror.link).is_some_and(|link| link.settings.forwards);
         let why_not = if !forwards {
@@ -37,13 +38,13 @@ impl Partition {
         } else if mirror.stop == Some(StopReason::Recreated) {
             "whose source now has another topic of this name"
         } else {
-            return Route::Forward(mirror.link.clone());
+            return Self::Forward(mirror.link.clone());
         };
         let text = format!(
             "Topic {name} is a read-only copy made by mirror {:?}, {why_not}. Write to the source \
              cluster, or open the topic with \"ottla mirror promote\".",
             mirror.link
         );
-        Route::Refuse(AppendRefused::because(ErrorCode::PolicyViolation, text))
+        Self::Refuse(AppendRefused::because(ErrorCode::PolicyViolation, text))
     }
 }

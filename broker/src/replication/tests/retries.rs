@@ -41,9 +41,8 @@ fn a_new_leader_recognises_a_retried_batch_that_it_replicated_as_a_follower() {
     partition
         .apply(&PartitionImage { leader: Some(OTHER), ..both_in_sync() }, Some(BrokerEpoch(0)))
         .unwrap();
-    let fetched =
-        Fetched { leader_epoch: 0, records: batch(0), high_watermark: 0, log_start_offset: 0 };
-    partition.append_fetched(fetched).unwrap();
+    let fetched = Fetched { records: batch(0), high_watermark: 0, log_start_offset: 0 };
+    partition.following(0).unwrap().append_fetched(fetched).unwrap();
     // The old leader died before it acknowledged the batch.
     partition
         .apply(&PartitionImage { leader_epoch: 1, ..both_in_sync() }, Some(BrokerEpoch(0)))
@@ -94,16 +93,12 @@ fn a_follower_that_cannot_append_still_deletes_what_its_leader_has_deleted() {
     partition
         .apply(&PartitionImage { leader: Some(OTHER), ..both_in_sync() }, Some(BrokerEpoch(0)))
         .unwrap();
-    let fetched = |records, offset| Fetched {
-        leader_epoch: 0,
-        records,
-        high_watermark: offset,
-        log_start_offset: offset,
-    };
-    partition.append_fetched(fetched(batch(0), 0)).unwrap();
+    let fetched =
+        |records, offset| Fetched { records, high_watermark: offset, log_start_offset: offset };
+    partition.following(0).unwrap().append_fetched(fetched(batch(0), 0)).unwrap();
     let mut refused = batch(1).to_vec();
     refused[7] = 1;
     *refused.last_mut().unwrap() ^= 1;
-    assert!(partition.append_fetched(fetched(refused.into(), 1)).is_err());
+    assert!(partition.following(0).unwrap().append_fetched(fetched(refused.into(), 1)).is_err());
     assert_eq!((partition.log().log_start_offset(), partition.log().log_end_offset()), (1, 1));
 }

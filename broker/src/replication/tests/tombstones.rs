@@ -15,8 +15,8 @@ fn what_is_known_of_other_replicas_ends_with_the_role() {
     partition.apply(&led_for_two(), Some(BrokerEpoch(0))).unwrap();
     assert_eq!(cleaned_elsewhere(), 0, "a replica was added");
     partition.apply(&led_elsewhere(1, None), Some(BrokerEpoch(0))).unwrap();
-    assert!(partition.note_cleaned_everywhere(0, 9).is_err(), "an answer of the old leader");
-    partition.note_cleaned_everywhere(1, 7).unwrap();
+    assert!(partition.following(0).is_err(), "an answer of the old leader");
+    partition.following(1).unwrap().note_cleaned_everywhere(7);
     assert_eq!(cleaned_elsewhere(), 7);
     partition.apply(&led_elsewhere(2, Some(2)), Some(BrokerEpoch(0))).unwrap();
     assert_eq!(cleaned_elsewhere(), 0, "the new leader may reuse offsets");

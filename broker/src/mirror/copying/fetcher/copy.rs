@@ -28,7 +28,8 @@ use crate::mirror::progress::Progress;
 use crate::mirror::rules;
 use crate::replication::divergence::LogEnd;
 use crate::replication::partition::Partition;
-use crate::replication::partition::mirroring::{CopyError, Cut};
+use crate::replication::partition::copying::CopyError;
+use crate::replication::partition::mirroring::Cut;
 
 /// The pause after a failure. It doubles with each further one.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
@@ -197,7 +198,7 @@ impl PartitionCopy {
         if !may_cut {
             return CopyFailure::Found(Finding::Stop(reason));
         }
-        match partition.plan_cut(*leader_epoch, end_offset, cut) {
+        match partition.copying(*leader_epoch, end_offset).map(|copying| copying.plan_cut(cut)) {
             Ok(()) => CopyFailure::Found(Finding::Cut(CutRecords { first_offset, end_offset })),
             Err(error) => error.into(),
         }
