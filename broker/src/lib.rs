@@ -4,10 +4,12 @@
 //! It builds on the crates in its folder, such as `ottla-storage`, `ottla-metadata` and
 //! `ottla-groups`. A module uses only modules below it; `tests/tidy.rs` knows the order. From the
 //! bottom up: `error`, `history`, `metrics`, `network` (bytes and frames only), `security`,
-//! `peers`, `quotas`, `replication`, `sampling`, `internal_topics`, `controller`, `groups`; side
-//! by side `transactions`, `share` and `schemas`; `mirror`, `tiering`, `telemetry`, `handlers`,
-//! `monitoring`; then `broker`, which starts all parts, and `serve`, the server's command line.
+//! `peers`, `quotas`, `replication`, `sampling`, `internal_topics`, `controller`, `admin`,
+//! `groups`; side by side `transactions`, `share` and `schemas`; `mirror`, `tiering`, `telemetry`,
+//! `handlers`, `monitoring`; then `broker`, which starts all parts, and `serve`, the server's
+//! command line.
 
+pub mod admin;
 pub mod broker;
 pub mod controller;
 pub mod error;

@@ -39,7 +39,7 @@ use tokio::sync::{Mutex, MutexGuard, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tracing::warn;
 
-use crate::controller::admin::ClusterAdmin;
+use crate::admin::ClusterAdmin;
 use crate::groups::Groups;
 use crate::internal_topics::batches;
 use crate::peers::{Peers, Purpose};

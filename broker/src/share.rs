@@ -36,7 +36,7 @@ use ottla_share::sessions::{Member, Sessions};
 use ottla_share::state::{PartitionId, ShareKey};
 use parking_lot::Mutex;
 
-use crate::controller::admin::ClusterAdmin;
+use crate::admin::ClusterAdmin;
 use crate::network::ConnectionInfo;
 use crate::peers::{Peers, Purpose};
 use crate::replication::partition::Partition;

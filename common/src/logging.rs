@@ -4,6 +4,7 @@
 //! The subscriber is global to the process, so only `main` calls [`start`]; libraries just use
 //! `tracing`. They need not escape what clients have sent: the formats do that.
 
+mod aliases;
 mod escaping;
 mod log_levels;
 

@@ -11,7 +11,7 @@ mod visibility;
 use std::fmt::Debug;
 use std::time::{Duration, Instant};
 
-use ottla_broker::controller::acls::AclChange;
+use ottla_broker::admin::acls::AclChange;
 use ottla_broker::controller::internal_topics::InternalTopic;
 use ottla_broker::handlers::shared::context::Parts;
 use ottla_common::acl::{

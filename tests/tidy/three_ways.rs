@@ -135,7 +135,7 @@ fn the_rules_notice_what_they_forbid() {
     let count = |path, text| reserved_in(path, &blank(text)).len();
     let bypass = "let log = replicas\n    .logs()\n    .log(&name);";
     assert_eq!(count("broker/src/share/leader.rs", bypass), 1);
-    assert_eq!(count("broker/src/replication/fetcher.rs", bypass), 0);
+    assert_eq!(count("broker/src/replication/follower/fetcher.rs", bypass), 0);
     assert_eq!(count("broker/src/mirror/source.rs", "Connection::connect(address, options)"), 1);
     assert_eq!(count("broker/src/mirror/source.rs", "// Connection::connect(address)"), 0);
     assert!(has_tag_number("const NEW_TAG: u32 = 10_300;"));

@@ -28,11 +28,11 @@ use crate::controller::campaign::Campaign;
 use crate::controller::config_markers::mark_configs;
 use crate::error::Error;
 use crate::handlers::shared::context::Parts;
-use crate::replication::directories::DirectoryRecord;
-use crate::replication::disk_watch::DiskWatch;
-use crate::replication::isr_changes::IsrKeeper;
-use crate::replication::log_audit::{AuditInputs, LogAudit};
-use crate::replication::resignation::{KeptLogs, Resignation};
+use crate::replication::background::directories::DirectoryRecord;
+use crate::replication::background::disk_watch::DiskWatch;
+use crate::replication::background::isr_changes::IsrKeeper;
+use crate::replication::background::log_audit::{AuditInputs, LogAudit};
+use crate::replication::background::resignation::{KeptLogs, Resignation};
 
 /// How long a start waits for the comparison of logs, which normally takes a few round trips.
 const COMPARISON_TIMEOUT: Duration = Duration::from_secs(2);

@@ -26,7 +26,7 @@ use ottla_storage::cleaner::CleanerConfig;
 use parking_lot::Mutex;
 use tracing::warn;
 
-use crate::controller::deletion::trash_retention_ms;
+use crate::admin::deletion::trash_retention_ms;
 use crate::network::accept_rate::CreationRate;
 use crate::network::descriptors::Descriptors;
 use crate::network::memory::MemoryBudget;

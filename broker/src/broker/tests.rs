@@ -14,7 +14,7 @@ use ottla_storage::log_config::LogConfig;
 use super::listeners::{dialler, socket_options};
 use super::logs::manager_config;
 use super::parts::fetch_rules;
-use crate::replication::settings::log_config;
+use crate::replication::rules::settings::log_config;
 use crate::transactions::settings::TransactionSettings;
 use crate::{groups, share, transactions};
 

@@ -16,8 +16,7 @@ use ottla_metadata::image::MetadataImage;
 use ottla_metadata::watcher::ImageHandle;
 use tracing::debug;
 
-use super::admin::create_node;
-use super::writes::{newest_zxid, topic_check};
+use super::writes::{create_node, newest_zxid, topic_check};
 
 const WRITES_IN_FLIGHT_MAX: usize = 64;
 

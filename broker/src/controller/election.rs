@@ -46,7 +46,7 @@ pub struct ElectionRules {
 
 impl ElectionRules {
     /// Members that leave an ISR of fewer than this many become eligible.
-    pub(super) fn eligible_below(self) -> usize {
+    pub(crate) fn eligible_below(self) -> usize {
         if self.keeps_eligible { self.min_insync_replicas } else { 0 }
     }
 }

@@ -1,15 +1,11 @@
-//! Creates `__consumer_offsets`, `__transaction_state` and `__share_group_state` when they are
-//! first needed, and adds replicas to them as the cluster grows.
+//! The settings of `__consumer_offsets`, `__transaction_state` and `__share_group_state`, and the
+//! replicas that the controller adds to them as the cluster grows.
 
-use ottla_common::internal_topics::GuardedTopic;
 use ottla_common::placement::{ReplicaCandidate, extend};
 use ottla_common::types::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
 use ottla_metadata::config::BrokerConfig;
 use ottla_metadata::image::MetadataImage;
-use ottla_metadata::limits::REPLICATION_FACTOR_MAX;
-use ottla_protocol::error_code::ErrorCode;
 
-use super::admin::{AdminError, ClusterAdmin, TopicSpec};
 use super::reassignment::{assignment_op, is_reassigning, reassigned_to};
 use super::writes::{TreeChange, topic_check};
 
@@ -43,7 +39,7 @@ impl InternalTopic {
         }
     }
 
-    fn partitions(self, config: &BrokerConfig) -> i32 {
+    pub(crate) fn partitions(self, config: &BrokerConfig) -> i32 {
         match self {
             Self::Offsets => config.groups.offsets_topic_num_partitions,
             Self::Transactions => config.transaction_topic.num_partitions,
@@ -51,7 +47,7 @@ impl InternalTopic {
         }
     }
 
-    fn configs(self, config: &BrokerConfig) -> Vec<(String, Option<String>)> {
+    pub(crate) fn configs(self, config: &BrokerConfig) -> Vec<(String, Option<String>)> {
         let share = &config.share.coordinator;
         let own = match self {
             Self::Offsets => vec![
@@ -79,39 +75,6 @@ impl InternalTopic {
             ],
         };
         own.into_iter().map(|(key, value)| (key.to_owned(), Some(value))).collect()
-    }
-}
-
-impl ClusterAdmin {
-    /// The guards of an internal topic, which the schema registry's topic is too.
-    pub(crate) fn guards_of(&self, topic: &str) -> Option<GuardedTopic> {
-        GuardedTopic::named(topic, &self.config.registry.topic)
-    }
-
-    /// Creates an internal topic unless it exists. Its replication factor is the configured one,
-    /// but at most the number of available brokers; the controller adds the missing replicas when
-    /// more brokers register.
-    pub async fn ensure_internal_topic(&self, topic: InternalTopic) -> Result<(), AdminError> {
-        let image = self.image.load();
-        if image.topic(topic.name()).is_some() {
-            return Ok(());
-        }
-        super::admin::refuse_if_missing(topic.name(), &image)?;
-        let live = image.brokers.keys().filter(|broker| image.takes_replicas(**broker)).count();
-        let live = live.min(REPLICATION_FACTOR_MAX);
-        let possible = i16::try_from(live).unwrap_or(i16::MAX);
-        let spec = TopicSpec {
-            name: topic.name().to_owned(),
-            partitions: topic.partitions(&self.config),
-            replication_factor: topic.replication_factor(&self.config).min(possible),
-            configs: topic.configs(&self.config),
-            ..TopicSpec::default()
-        };
-        match self.create_topic(spec, false).await {
-            Ok(_) => Ok(()),
-            Err(error) if error.code == ErrorCode::TopicAlreadyExists => Ok(()),
-            Err(error) => Err(error),
-        }
     }
 }
 

@@ -119,7 +119,7 @@ fn without_leader(election: Election, partition: &PartitionImage) -> Election {
 }
 
 /// `decided`, with the leader and the ISR that the comparison has found.
-pub(super) fn with_winners(
+pub(crate) fn with_winners(
     decided: PartitionState,
     partition: &PartitionImage,
     comparison: LogComparison,

@@ -36,9 +36,7 @@ use parking_lot::Mutex;
 use tracing::{error, info, warn};
 
 use self::plan::Plan;
-use super::admin::create_node;
-use super::configs::is_lost_race;
-use super::writes::write;
+use super::writes::{create_node, is_lost_race, write};
 
 /// The ephemeral lock node of the repairing broker.
 const REPAIR_LOCK: &str = "/cluster/repairing";

@@ -10,10 +10,12 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use futures_util::StreamExt;
-use ottla_common::cluster_tree::{BrokerRegistration, TopicAssignment};
+use ottla_common::cluster_tree::{
+    BrokerRegistration, DeletedTopic, PartitionState, TopicAssignment, TrashedTopic,
+};
 use ottla_common::coordination::client::{Client, CoordinationClientError};
-use ottla_common::coordination::protocol::{CoordinationError, Op, OpResult};
-use ottla_common::types::{BrokerId, Zxid};
+use ottla_common::coordination::protocol::{Acl, CoordinationError, CreateMode, Op, OpResult};
+use ottla_common::types::{BrokerId, TopicId, Zxid};
 use ottla_metadata::image::{MetadataImage, TopicImage};
 use ottla_metadata::limits::{ELECTION_MULTIS_IN_FLIGHT_MAX, ELECTIONS_PER_MULTI_MAX};
 
@@ -168,7 +170,7 @@ fn combined_ops(batch: &[TreeChange]) -> Vec<(usize, Op)> {
     ops
 }
 
-pub(super) fn newest_zxid(results: &[OpResult]) -> Zxid {
+pub(crate) fn newest_zxid(results: &[OpResult]) -> Zxid {
     let stats = results.iter().filter_map(|result| match result {
         OpResult::Set { stat } | OpResult::Created { stat, .. } => Some(stat.mzxid),
         _ => None,
@@ -184,6 +186,37 @@ fn lost_change(error: &CoordinationClientError, places: &[usize]) -> Option<usiz
     }
     let Some(CoordinationError::MultiFailed { index, .. }) = error.refusal() else { return None };
     places.get(index.checked_sub(1)?).copied()
+}
+
+pub(crate) fn create_node(path: String, data: Vec<u8>) -> Op {
+    Op::Create { path, data, mode: CreateMode::Persistent, acl: Acl::open() }
+}
+
+pub(crate) fn partition_nodes(topic: &str, number: i32, state: PartitionState) -> [Op; 2] {
+    [
+        create_node(PartitionState::partition_path(topic, number), Vec::new()),
+        create_node(PartitionState::path(topic, number), state.encode()),
+    ]
+}
+
+/// Removes the record and the tombstone of a deleted topic.
+pub(crate) fn forgetting(id: TopicId, image: &MetadataImage) -> Vec<Op> {
+    let record = image.trash.contains_key(&id).then(|| TrashedTopic::path(id));
+    let tombstone = image.deleted_topics.contains_key(&id).then(|| DeletedTopic::path(id));
+    record.into_iter().chain(tombstone).map(|path| Op::Delete { path, version: None }).collect()
+}
+
+/// Another writer was faster, or the outcome of our own attempt is unknown: read again and retry.
+pub(crate) fn is_lost_race(error: &CoordinationClientError) -> bool {
+    let is_overtaken = matches!(
+        error.refusal_in_multi(),
+        Some(
+            CoordinationError::BadVersion { .. }
+                | CoordinationError::NodeExists { .. }
+                | CoordinationError::NoNode { .. }
+        )
+    );
+    is_overtaken || matches!(error, CoordinationClientError::Unknown)
 }
 
 #[cfg(test)]

@@ -23,7 +23,7 @@ use serde_json::json;
 use super::shared::authorization::{Operation, Resource};
 use super::shared::context::Context;
 use super::shared::dedup::keep_first;
-use crate::controller::admin::AdminError;
+use crate::admin::AdminError;
 
 pub(crate) async fn handle(
     context: Context,

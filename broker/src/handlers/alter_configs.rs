@@ -16,7 +16,7 @@ use ottla_protocol::messages::alter_configs::{AlterConfigsRequest, AlterConfigsR
 use super::shared::config_resources::alter;
 use super::shared::context::Context;
 use super::shared::dedup::duplicates;
-use crate::controller::configs::ConfigChange;
+use crate::admin::configs::ConfigChange;
 
 pub(crate) async fn handle(context: Context, request: AlterConfigsRequest) -> AlterConfigsResponse {
     let key = |asked: &AlterConfigsResource| (asked.resource_type, asked.resource_name.clone());

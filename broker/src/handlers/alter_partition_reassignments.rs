@@ -22,7 +22,7 @@ use serde_json::json;
 
 use super::shared::authorization::{Operation, Resource};
 use super::shared::context::Context;
-use crate::controller::partition_admin::{Move, PerPartition};
+use crate::admin::partition_admin::{Move, PerPartition};
 
 pub(crate) async fn handle(
     context: Context,

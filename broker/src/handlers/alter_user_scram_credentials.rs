@@ -26,7 +26,7 @@ use serde_json::json;
 use super::shared::authorization::{Operation, Resource};
 use super::shared::context::Context;
 use super::shared::dedup::keep_first;
-use crate::controller::admin::AdminError;
+use crate::admin::AdminError;
 
 type UserResult = response::AlterUserScramCredentialsResult;
 

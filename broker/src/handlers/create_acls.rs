@@ -31,8 +31,8 @@ use ottla_protocol::messages::create_acls::{CreateAclsRequest, CreateAclsRespons
 use super::shared::acls::{audit, authorize, decoded};
 use super::shared::authorization::Operation;
 use super::shared::context::Context;
-use crate::controller::acls::AclChange;
-use crate::controller::admin::AdminError;
+use crate::admin::AdminError;
+use crate::admin::acls::AclChange;
 
 pub(crate) async fn handle(context: Context, request: CreateAclsRequest) -> CreateAclsResponse {
     let results = match create(&context, &request.creations).await {

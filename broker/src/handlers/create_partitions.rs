@@ -24,7 +24,7 @@ use serde_json::json;
 use super::shared::authorization::{Operation, Resource};
 use super::shared::context::Context;
 use super::shared::dedup::keep_first;
-use crate::controller::admin::AdminError;
+use crate::admin::AdminError;
 
 /// The first version that returns an error when the quota for creating and deleting partitions
 /// (KIP-599) is exceeded. Clients of older versions are only throttled.

@@ -30,7 +30,7 @@ use serde_json::json;
 use super::shared::authorization::{Operation, Resource};
 use super::shared::context::Context;
 use super::shared::dedup::keep_first;
-use crate::controller::admin::{AdminError, CreatedTopic, TopicSpec};
+use crate::admin::{AdminError, CreatedTopic, TopicSpec};
 
 /// The topic of KRaft's log; clients must not create it.
 const CLUSTER_METADATA_TOPIC: &str = "__cluster_metadata";

@@ -25,8 +25,8 @@ use ottla_protocol::messages::delete_acls::{DeleteAclsRequest, DeleteAclsRespons
 use super::shared::acls::{WireFilter, audit, authorize};
 use super::shared::authorization::Operation;
 use super::shared::context::Context;
-use crate::controller::acls::{AclChange, ChangedAcls};
-use crate::controller::admin::AdminError;
+use crate::admin::AdminError;
+use crate::admin::acls::{AclChange, ChangedAcls};
 
 pub(crate) async fn handle(context: Context, request: DeleteAclsRequest) -> DeleteAclsResponse {
     let filter_results = match delete(&context, &request.filters).await {

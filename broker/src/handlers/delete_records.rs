@@ -30,8 +30,8 @@ use tokio::time::Instant;
 
 use super::shared::authorization::{Operation, Resource};
 use super::shared::context::Context;
-use crate::replication::divergence::LogEnd;
 use crate::replication::partition::Partition;
+use crate::replication::rules::divergence::LogEnd;
 
 /// The offset that stands for the high watermark.
 const ALL_COMMITTED: i64 = -1;

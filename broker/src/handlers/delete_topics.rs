@@ -28,7 +28,7 @@ use serde_json::json;
 use super::shared::authorization::{Operation, Resource};
 use super::shared::context::Context;
 use super::shared::topics::{UNKNOWN_TOPIC, UNKNOWN_TOPIC_ID};
-use crate::controller::admin::AdminError;
+use crate::admin::AdminError;
 
 /// The first version whose clients know TOPIC_DELETION_DISABLED.
 const DISABLED_FROM: i16 = 3;

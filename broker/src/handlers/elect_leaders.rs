@@ -22,7 +22,7 @@ use serde_json::json;
 
 use super::shared::authorization::{Operation, Resource};
 use super::shared::context::Context;
-use crate::controller::partition_admin::{ElectionType, PerPartition};
+use crate::admin::partition_admin::{ElectionType, PerPartition};
 
 /// The election types of the protocol.
 const PREFERRED: i8 = 0;

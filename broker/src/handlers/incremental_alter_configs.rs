@@ -22,7 +22,7 @@ use ottla_protocol::messages::incremental_alter_configs::{
 use super::shared::config_resources::{ApiError, alter};
 use super::shared::context::Context;
 use super::shared::dedup::duplicates;
-use crate::controller::configs::ConfigChange;
+use crate::admin::configs::ConfigChange;
 
 pub(crate) async fn handle(
     context: Context,

@@ -37,9 +37,9 @@ use tokio::time::Instant;
 use super::shared::authorization::{Operation, Resource};
 use super::shared::context::Context;
 use crate::network::{Close, Reply};
-use crate::replication::divergence::LogEnd;
 use crate::replication::outcome::{EARLIEST, EARLIEST_LOCAL, MAX_TIMESTAMP};
 use crate::replication::partition::{Isolation, Partition, TimestampedOffset};
+use crate::replication::rules::divergence::LogEnd;
 
 /// The special timestamps, each with the first version that supports it.
 const SPECIAL_TIMESTAMPS: [(i64, i16); 6] = [(-1, 1), (-2, 1), (-3, 7), (-4, 8), (-5, 9), (-6, 11)];

@@ -21,7 +21,7 @@ use ottla_metadata::image::MetadataImage;
 use ottla_protocol::ErrorCode;
 
 use super::Mirrors;
-use crate::controller::admin::AdminError;
+use crate::admin::AdminError;
 
 impl Mirrors {
     /// The caller has authorized the request.

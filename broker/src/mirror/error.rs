@@ -8,7 +8,7 @@ use ottla_common::kafka_client::ClientError;
 use ottla_common::types::{BrokerId, TopicPartition};
 use ottla_protocol::ErrorCode;
 
-use crate::controller::admin::AdminError;
+use crate::admin::AdminError;
 
 #[derive(Clone, Debug, thiserror::Error)]
 pub(super) enum SourceError {

@@ -28,7 +28,7 @@ use super::error::SourceError;
 use super::group_rounds::GroupRounds;
 use super::progress::Progress;
 use super::source::{Source, login};
-use crate::controller::admin::ClusterAdmin;
+use crate::admin::ClusterAdmin;
 use crate::groups::Groups;
 use crate::metrics::Counter;
 use crate::replication::partition::Partition;

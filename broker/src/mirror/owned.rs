@@ -13,8 +13,9 @@ use super::Mirrors;
 use super::link::LocalBroker;
 use super::ownership::Owners;
 use super::tree::TopicEdit;
-use crate::controller::admin::{AdminError, create_node};
-use crate::controller::configs::ConfigChange;
+use crate::admin::AdminError;
+use crate::admin::configs::ConfigChange;
+use crate::controller::writes::create_node;
 
 /// How often the write is decided again after another has come first.
 const ATTEMPTS_MAX: usize = 5;

@@ -9,7 +9,7 @@ use ottla_common::cluster_tree::PartitionState;
 use ottla_metadata::image::PartitionImage;
 use ottla_storage::formats::leader_epochs::EpochEnd;
 
-use crate::replication::divergence::{LogEnd, cut_offset, divergence};
+use crate::replication::rules::divergence::{LogEnd, cut_offset, divergence};
 
 /// A copy's leader epoch is raised when the source's comes this close, and then this far above it,
 /// so that most elections at the source need no write here (as in KIP-1279).

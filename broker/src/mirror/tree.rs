@@ -12,10 +12,11 @@ use tokio::time::{Instant, timeout};
 
 use super::link::LocalBroker;
 use super::rules;
-use crate::controller::admin::{AdminError, create_node};
-use crate::controller::configs::is_lost_race;
+use crate::admin::AdminError;
 use crate::controller::reassignment::state_op;
-use crate::controller::writes::{self, TreeChange, broker_epoch_check, topic_check};
+use crate::controller::writes::{
+    self, TreeChange, broker_epoch_check, create_node, is_lost_race, topic_check,
+};
 
 /// For how long a write that keeps losing races is repeated, and its result awaited in the image.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(20);

@@ -6,7 +6,7 @@
 //! - 10001, in the response and in the next request, 8 bytes: when the leader answered, by its own
 //!   clock. The follower sends it back, which proves that it still followed this leader at that
 //!   time. With that proof a leader can go on serving while the coordinators are unreachable (see
-//!   [`super::leadership::succession`]).
+//!   [`super::rules::leadership::succession`]).
 //! - 10002, in each forgotten topic of the request, two `i32` for each partition: the newer leader
 //!   epoch that made the follower leave, and its leader; -1 if there is none. The old leader then
 //!   steps aside, even if it cannot reach the coordinators.
@@ -24,7 +24,7 @@ use ottla_protocol::messages::fetch::request::{FetchPartition, ForgottenTopic};
 use ottla_protocol::messages::fetch::{FetchRequest, FetchResponse};
 use ottla_protocol::wire::UnknownTaggedField;
 
-use super::leadership::succession::Successor;
+use super::rules::leadership::succession::Successor;
 
 pub(crate) fn set_flushed_offset(partition: &mut FetchPartition, flushed_offset: i64) {
     partition.unknown_tagged_fields =

@@ -1,6 +1,6 @@
 //! The leader's state for one follower connection: the partitions that the follower fetches, its
 //! positions, and which partitions have something to send. The counterpart of
-//! [`assignments`](super::assignments).
+//! [`assignments`](super::follower::assignments).
 //!
 //! A follower may fetch thousands of partitions, thousands of times a second, while only a few have
 //! new records. So no operation here visits all of them. Partitions notify the sessions that watch
@@ -24,9 +24,9 @@ use tokio::time::Instant;
 
 pub(crate) use super::catch_up::Key;
 use super::catch_up::{CatchUpPace, SentRecords};
-use super::divergence::LogEnd;
 use super::fetch_sessions::{FINAL_EPOCH, INITIAL_EPOCH};
 use super::partition::Partition;
+use super::rules::divergence::LogEnd;
 
 /// A partition's state in a follower's fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,5 +1,5 @@
 //! The partitions whose ISRs have to change before the next regular check. The replica manager
-//! holds the queues, and the task in [`isr_changes`](super::isr_changes) empties them.
+//! holds the queues, and the task in [`isr_changes`](super::background::isr_changes) empties them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -44,8 +44,8 @@ use ottla_storage::log::Log;
 use ottla_storage::log_manager::LogManager;
 use parking_lot::RwLock;
 
-use super::leadership::succession::{LeadershipStatus, Successor};
-use super::settings::PartitionSettings;
+use super::rules::leadership::succession::{LeadershipStatus, Successor};
+use super::rules::settings::PartitionSettings;
 use super::unified_log::UnifiedLog;
 use super::unified_log::remote_part::RemotePart;
 use super::watchers::Watchers;

@@ -30,14 +30,14 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tracing::{error, info};
 
-use super::fetcher_pool::FetcherPool;
+use super::follower::fetcher_pool::FetcherPool;
 use super::isr_queues::{Candidates, Failed};
-use super::leadership::succession::Successor;
 use super::log_dir_moves::{LogDirMoves, RateSource};
-use super::ownership::{Ownership, ownership};
 use super::partition::mirroring::Intake;
 use super::partition::{Lease, Partition, PartitionParts, Shared};
-use super::settings::{PartitionSettings, log_config};
+use super::rules::leadership::succession::Successor;
+use super::rules::ownership::{Ownership, ownership};
+use super::rules::settings::{PartitionSettings, log_config};
 use super::throttle::{self, Throttles};
 use super::unified_log::remote::Remote;
 use super::unified_log::stalls::is_stall;

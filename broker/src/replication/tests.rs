@@ -27,19 +27,19 @@ use ottla_storage::log_config::LogConfig;
 use ottla_storage::log_manager::{LogManager, LogManagerConfig};
 use tokio::time::Instant;
 
-use super::assignments::Assignments;
 use super::catch_up::SentRecords;
-use super::divergence::LogEnd;
 use super::fetch_fields::successors;
+use super::follower::assignments::Assignments;
 use super::follower_session::{FollowerSession, Position};
-use super::leadership::Ends;
-use super::leadership::succession::Successor;
 use super::outcome::LATEST;
 use super::partition::following::Fetched;
 use super::partition::leading::FollowerPosition;
 use super::partition::{FollowError, Isolation, Lease, Partition, PartitionParts, Reader, Shared};
 use super::replica_manager::{ReplicaManager, ReplicaManagerParts};
-use super::settings::{Durability, PartitionSettings};
+use super::rules::divergence::LogEnd;
+use super::rules::leadership::Ends;
+use super::rules::leadership::succession::Successor;
+use super::rules::settings::{Durability, PartitionSettings};
 use super::throttle::Throttles;
 
 const BROKER: BrokerId = BrokerId(1);

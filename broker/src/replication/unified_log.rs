@@ -30,7 +30,7 @@ use ottla_storage::log_manager::LogManager;
 use ottla_storage::offsets::LogOffsets;
 use parking_lot::Mutex;
 
-use super::leadership::Ends;
+use super::rules::leadership::Ends;
 use local_tier::LocalTier;
 
 pub struct UnifiedLog {

@@ -22,7 +22,7 @@ use tracing::warn;
 
 use super::leader::{ShareLeader, Surroundings};
 use super::log_source::LogSource;
-use crate::controller::admin::TopicSpec;
+use crate::admin::TopicSpec;
 use crate::replication::partition::{ACKS_ALL, AppendRequest, Route};
 
 /// The pauses between the attempts to write one batch, in seconds.

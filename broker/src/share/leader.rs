@@ -29,7 +29,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::figures::{ShareCounters, ShareGauges};
 use super::log_source::{LogSource, reader};
-use crate::controller::admin::ClusterAdmin;
+use crate::admin::ClusterAdmin;
 use crate::peers::Peers;
 use crate::replication::partition::Partition;
 use crate::replication::replica_manager::ReplicaManager;

@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
 
 use super::coordinator::Shards;
-use crate::controller::admin::ClusterAdmin;
+use crate::admin::ClusterAdmin;
 use crate::controller::internal_topics::InternalTopic;
 use crate::internal_topics::{UncommittedReply, partition_for};
 use crate::peers::Peers;

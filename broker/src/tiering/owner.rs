@@ -10,8 +10,7 @@ use ottla_common::cluster_tree::{BucketOwner, RemoteLog};
 use ottla_common::coordination::protocol::Op;
 
 use super::service::{Ownership, Service};
-use crate::controller::admin::create_node;
-use crate::controller::configs::is_lost_race;
+use crate::controller::writes::{create_node, is_lost_race};
 
 const CHECK_INTERVAL_MAX_MS: u64 = 30_000;
 const RETRY_INTERVAL_MAX_MS: u64 = 2000;

@@ -11,9 +11,7 @@ use ottla_common::coordination::protocol::Op;
 use ottla_metadata::image::MetadataImage;
 use ottla_metadata::watcher::ImageHandle;
 
-use crate::controller::admin::create_node;
-use crate::controller::configs::is_lost_race;
-use crate::controller::writes::topic_check;
+use crate::controller::writes::{create_node, is_lost_race, topic_check};
 use crate::replication::partition::Partition;
 
 const ATTEMPTS_MAX: usize = 8;

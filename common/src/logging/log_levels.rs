@@ -17,6 +17,8 @@ use tracing_subscriber::Layer;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::Context;
 
+use super::aliases;
+
 /// The logger whose level applies where no module has one.
 pub const ROOT: &str = "root";
 
@@ -58,20 +60,28 @@ const PARTS: [(&str, &str); 5] = [
     ("ottla_storage", "ottla_broker::storage"),
 ];
 
+/// Modules that inherit their level from another one than their parent, because Kafka has one
+/// logger for the work of both.
+const INHERITS: [(&str, &str); 2] = [
+    ("ottla_broker::admin", "ottla_broker::controller"),
+    ("ottla_broker::replication::unified_log", "ottla_broker::replication::partition"),
+];
+
 /// A module and its ancestors, innermost first.
 fn around(logger: &str) -> impl Iterator<Item = &str> {
     std::iter::successors(Some(logger), |inner| {
-        let program = PARTS.iter().find(|(part, _)| part == inner).map(|(_, name)| *name);
-        program.or_else(|| inner.rsplit_once("::").map(|(outer, _)| outer))
+        let listed = PARTS.iter().chain(&INHERITS).find(|(module, _)| module == inner);
+        listed.map(|(_, outer)| *outer).or_else(|| inner.rsplit_once("::").map(|(outer, _)| outer))
     })
 }
 
-/// The module path of a logger that may be named as a part of its program.
+/// The module path of a logger that may be named as a part of its program, or by an alias.
 pub fn module_of(logger: &str) -> String {
     let inside = |(part, name): &(&str, &str)| {
         Some(format!("{part}::{}", logger.strip_prefix(name)?.strip_prefix("::")?))
     };
-    PARTS.iter().find_map(inside).unwrap_or_else(|| logger.to_owned())
+    let module = PARTS.iter().find_map(inside).or_else(|| aliases::resolve(logger));
+    module.unwrap_or_else(|| logger.to_owned())
 }
 
 impl FromStr for LogLevels {

@@ -3,8 +3,8 @@
 
 use std::time::{Duration, Instant};
 
-use ottla_broker::controller::acls::AclChange;
-use ottla_broker::controller::admin::TopicSpec;
+use ottla_broker::admin::TopicSpec;
+use ottla_broker::admin::acls::AclChange;
 use ottla_broker::controller::internal_topics::InternalTopic;
 use ottla_common::acl::{
     AclEntry, AclOperation, HostPattern, Permission, ResourcePattern, ResourceType,

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_broker::controller::admin::{ClusterAdmin, TopicSpec};
-use ottla_broker::controller::configs::ConfigChange;
+use ottla_broker::admin::configs::ConfigChange;
+use ottla_broker::admin::{ClusterAdmin, TopicSpec};
 use ottla_common::cluster_tree::{BrokerRegistration, ConfigKind, ConfigOverrides, PARENT_PATHS};
 use ottla_common::coordination::client::{Client, ClientConfig};
 use ottla_common::coordination::protocol::CreateMode;

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use ottla_broker::controller::admin::TopicSpec;
+use ottla_broker::admin::TopicSpec;
 use ottla_client::admin::{
     Admin, ConfigChange, ConfigEntry, ConfigResource, ConfigSource, NewTopic,
 };

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use ottla_broker::replication::resignation::{LastMember, Resignation};
+use ottla_broker::replication::background::resignation::{LastMember, Resignation};
 use ottla_common::cluster_tree::{BrokerRegistration, PartitionState};
 use ottla_common::coordination::client::{Client, ClientConfig};
 use ottla_common::coordination::protocol::CreateMode;

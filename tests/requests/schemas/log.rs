@@ -1,6 +1,6 @@
 //! The topic `_schemas`: copied from another registry, written by one, and lost.
 
-use ottla_broker::controller::admin::TopicSpec;
+use ottla_broker::admin::TopicSpec;
 use ottla_common::types::BrokerId;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::delete_topics::DeleteTopicsRequest;

@@ -1,6 +1,6 @@
 //! Brokers that check produced records against their schemas.
 
-use ottla_broker::controller::admin::TopicSpec;
+use ottla_broker::admin::TopicSpec;
 use ottla_common::types::BrokerId;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::compression::Compression;

@@ -4,8 +4,8 @@
 //! The product's own code runs here: what a leader counts and proposes, and when it knows that it
 //! still leads ([`Leadership`]), which leader the controller elects ([`PartitionScan`]), the leader
 //! epochs of a log ([`LeaderEpochs`]) and where two logs diverge
-//! ([`divergence`](ottla_broker::replication::divergence)). Simulated are the logs, which lose
-//! unflushed records, the messages, which may be late or lost, the tree with its versions and
+//! ([`divergence`](ottla_broker::replication::rules::divergence)). Simulated are the logs, which
+//! lose unflushed records, the messages, which may be late or lost, the tree with its versions and
 //! registrations, and what [`Partition`](ottla_broker::replication::partition) does around the
 //! product's code.
 //!
@@ -27,15 +27,15 @@ use std::sync::Arc;
 
 use ottla_broker::controller::election::ElectionRules;
 use ottla_broker::controller::leaders::PartitionScan;
-use ottla_broker::replication::divergence::{LogEnd, cut_offset, divergence, is_prefix};
-use ottla_broker::replication::leadership::succession::{
+use ottla_broker::replication::rules::divergence::{LogEnd, cut_offset, divergence, is_prefix};
+use ottla_broker::replication::rules::leadership::succession::{
     LeadershipStatus, SILENCE_MAX_MS, Successor,
 };
-use ottla_broker::replication::leadership::{
+use ottla_broker::replication::rules::leadership::{
     Beginning, Ends, FollowerFetch, IsrRound, Leadership, Outcome, Proposal,
 };
-use ottla_broker::replication::role::{CurrentRole, NextRole, next_role};
-use ottla_broker::replication::settings::{Durability, PartitionSettings};
+use ottla_broker::replication::rules::role::{CurrentRole, NextRole, next_role};
+use ottla_broker::replication::rules::settings::{Durability, PartitionSettings};
 use ottla_common::cluster_tree::{DiskReport, PartitionState};
 use ottla_common::types::{BrokerEpoch, BrokerId, Uuid, Zxid};
 use ottla_metadata::image::{BrokerImage, MetadataImage, PartitionImage, TopicImage};

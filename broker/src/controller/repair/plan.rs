@@ -26,9 +26,9 @@ use ottla_common::coordination::protocol::Op;
 use ottla_common::types::Zxid;
 use ottla_metadata::image::{Guarded, MetadataImage, Overrides, PartitionImage, TopicImage};
 
-use crate::controller::admin::{create_node, partition_nodes};
-use crate::controller::deletion::forgetting;
-use crate::controller::writes::{TreeChange, topic_check};
+use crate::controller::writes::{
+    TreeChange, create_node, forgetting, partition_nodes, topic_check,
+};
 
 /// The writes that bring a tree up to date with an image.
 #[derive(Debug, Default)]

@@ -12,7 +12,7 @@ use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::describe_cluster::{DescribeClusterRequest, DescribeClusterResponse};
 use serde_json::json;
 
-use crate::controller::admin::AdminError;
+use crate::admin::AdminError;
 use crate::handlers::Served;
 use crate::handlers::shared::authorization::{Operation, Resource};
 use crate::handlers::shared::context::Context;

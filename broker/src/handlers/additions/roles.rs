@@ -10,7 +10,7 @@ use ottla_protocol::additions::{ROLES_TAG, data_of, json_field};
 use ottla_protocol::messages::describe_cluster::{DescribeClusterRequest, DescribeClusterResponse};
 use serde_json::json;
 
-use crate::controller::admin::AdminError;
+use crate::admin::AdminError;
 use crate::handlers::Served;
 use crate::handlers::shared::acls::authorize;
 use crate::handlers::shared::authorization::{Operation, Resource};

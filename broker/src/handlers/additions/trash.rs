@@ -22,8 +22,8 @@ use ottla_protocol::messages::delete_topics::{DeleteTopicsRequest, DeleteTopicsR
 use serde_json::json;
 use tracing::debug;
 
-use crate::controller::admin::AdminError;
-use crate::controller::restoration::{Holdings, not_in_trash};
+use crate::admin::AdminError;
+use crate::admin::restoration::{Holdings, not_in_trash};
 use crate::handlers::delete_topics::{STRICT_FROM, authorize, check_enabled, may_see};
 use crate::handlers::shared::authorization::{Operation, Resource};
 use crate::handlers::shared::context::{Context, Parts};

@@ -30,12 +30,12 @@ use crate::replication::fetch_fields::{
 };
 use crate::replication::fetch_sessions::{FINAL_EPOCH, INITIAL_EPOCH, NO_SESSION, TopicKey};
 use crate::replication::follower_session::{FollowerSession, Key, Listed, Position};
-use crate::replication::leadership::Ends;
-use crate::replication::leadership::succession::FETCH_WAIT_MAX_MS;
 use crate::replication::partition::leading::{FollowerPosition, Leading};
 use crate::replication::partition::{
     Fetcher, Partition, PartitionRead, ReadPurpose, ReadRefused, ReadRequest, Reader,
 };
+use crate::replication::rules::leadership::Ends;
+use crate::replication::rules::leadership::succession::FETCH_WAIT_MAX_MS;
 use crate::replication::throttle::Throttle;
 
 /// The longest that a follower's fetch waits.

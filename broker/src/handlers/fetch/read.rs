@@ -25,7 +25,7 @@ use crate::replication::fetch_sessions::{FetchContext, PartitionNews, TopicKey, 
 use crate::replication::partition::{
     Fetcher, Partition, PartitionRead, ReadPurpose, ReadRefused, ReadRequest, Reader,
 };
-use crate::replication::read_replica::preferred;
+use crate::replication::rules::read_replica::preferred;
 use crate::replication::waiting::FetchWaiter;
 
 /// The first versions whose response can name the new leader, and its endpoint.

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::authorization::{Operation, Resource};
 use super::context::Context;
-use crate::controller::admin::AdminError;
+use crate::admin::AdminError;
 
 /// Checks that there is an authorizer, and that the client has a right on the cluster.
 pub(crate) fn authorize(context: &Context, operation: Operation) -> Result<(), AdminError> {

@@ -19,7 +19,7 @@ use ottla_metadata::config::quotas::QuotaKey;
 use ottla_protocol::ErrorCode;
 use parking_lot::Mutex;
 
-use crate::controller::admin::AdminError;
+use crate::admin::AdminError;
 use crate::metrics::Metrics;
 use crate::network::ConnectionInfo;
 use crate::network::reply::BoxFuture;

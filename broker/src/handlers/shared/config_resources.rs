@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 
 use super::authorization::{Operation, Resource};
 use super::context::Context;
-use crate::controller::admin::AdminError;
-use crate::controller::configs::{ConfigChange, refusal};
+use crate::admin::AdminError;
+use crate::admin::configs::{ConfigChange, refusal};
 
 /// The resource types of Kafka's protocol.
 pub(crate) const TOPIC: i8 = 2;

@@ -23,7 +23,7 @@ use tokio::task::JoinHandle;
 
 use super::charging::QuotaUsage;
 use super::streams_topics::StreamsTopics;
-use crate::controller::admin::{AdminError, ClusterAdmin};
+use crate::admin::{AdminError, ClusterAdmin};
 use crate::controller::internal_topics::InternalTopic;
 use crate::controller::producer_ids::ProducerIds;
 use crate::controller::repair::PendingRepair;

@@ -8,7 +8,7 @@ use ottla_protocol::messages::records::streams_group_topology::TopicInfo;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::controller::admin::TopicSpec;
+use crate::admin::TopicSpec;
 
 /// The topics that this broker is creating, or has just failed to create.
 #[derive(Default)]

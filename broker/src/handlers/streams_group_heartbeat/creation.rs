@@ -11,7 +11,7 @@ use ottla_protocol::wire::KafkaString;
 use serde_json::json;
 use tokio::time::Instant;
 
-use crate::controller::admin::{CreatedTopic, TopicSpec};
+use crate::admin::{CreatedTopic, TopicSpec};
 use crate::handlers::shared::authorization::{Operation, Resource};
 use crate::handlers::shared::context::Context;
 use crate::handlers::shared::streams_topics::Creation;

@@ -14,7 +14,8 @@ use ottla_protocol::messages::metadata::MetadataRequest;
 use tracing::info;
 
 use super::{check_brokers, invalid, link_in, no_link, not_now, select, timed_out};
-use crate::controller::admin::{AdminError, create_node};
+use crate::admin::AdminError;
+use crate::controller::writes::create_node;
 use crate::mirror::Mirrors;
 use crate::mirror::link::Selection;
 use crate::mirror::ownership::{SourceIds, acls};

@@ -21,7 +21,7 @@ use tracing::warn;
 use super::peers::Ask;
 use super::reports::{SealedPartition, Transactor, partition_status};
 use super::{no_link, select, timed_out};
-use crate::controller::admin::AdminError;
+use crate::admin::AdminError;
 use crate::mirror::error::NotReady;
 use crate::mirror::following::clamping::CopyEnds;
 use crate::mirror::link::{Led, Link};

@@ -26,7 +26,7 @@ use super::opening::{TAKEOVER_MS, seal};
 use super::peers::Ask;
 use super::reports::PartitionReport;
 use super::{check_brokers, link_in, no_link, not_now, select, timed_out};
-use crate::controller::admin::AdminError;
+use crate::admin::AdminError;
 use crate::mirror::Mirrors;
 use crate::mirror::error::NotReady;
 use crate::mirror::link::Link;

@@ -15,7 +15,7 @@ use super::comparison::{self, SOURCE_AGE_MAX_MS};
 use super::peers::Ask;
 use super::reports::{LinkReport, TopicReport};
 use super::{check_brokers, link_in};
-use crate::controller::admin::AdminError;
+use crate::admin::AdminError;
 use crate::mirror::Mirrors;
 use crate::mirror::link::bounded;
 

@@ -5,7 +5,7 @@ use ottla_protocol::record_batch::{BatchError, BatchHeader, batches, set_partiti
 use ottla_protocol::records::{RecordLimits, upgrade_entries};
 
 use crate::mirror::rules;
-use crate::replication::divergence::LogEnd;
+use crate::replication::rules::divergence::LogEnd;
 
 #[derive(Debug, Default)]
 pub(super) struct NewBatches {

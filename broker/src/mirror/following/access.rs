@@ -14,8 +14,8 @@ use ottla_metadata::config::quotas::{QuotaOp, entity};
 use ottla_metadata::limits::MIRROR_ACCESS_RULES_MAX;
 use ottla_protocol::ErrorCode;
 
-use crate::controller::acls::AclChange;
-use crate::controller::admin::create_node;
+use crate::admin::acls::AclChange;
+use crate::controller::writes::create_node;
 use crate::mirror::link::Link;
 use crate::mirror::ownership::acls::{AclFacts, Acls, hash, plan};
 use crate::mirror::ownership::{Owner, Owners};

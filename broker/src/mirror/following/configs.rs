@@ -14,7 +14,7 @@ use ottla_metadata::config::dynamic::{AlterOp, Alteration};
 use ottla_metadata::config::portability::in_kafkas_terms;
 use ottla_protocol::ErrorCode;
 
-use crate::controller::configs::ConfigChange;
+use crate::admin::configs::ConfigChange;
 use crate::mirror::error::SourceError;
 use crate::mirror::link::Link;
 use crate::mirror::source::{Source, SourceTopics};

@@ -15,7 +15,8 @@ use ottla_metadata::image::MetadataImage;
 use ottla_protocol::ErrorCode;
 
 use super::configs::{self, NewConfigs};
-use crate::controller::admin::{AdminError, TopicSpec, create_node};
+use crate::admin::{AdminError, TopicSpec};
+use crate::controller::writes::create_node;
 use crate::mirror::link::Link;
 use crate::mirror::ownership::{Owner, Owners};
 use crate::mirror::rules::OUTDATED_AFTER_MIN_MS;

@@ -10,9 +10,9 @@ use tokio::time::Instant;
 use super::Partition;
 use super::leading::{FollowerPosition, Leading};
 use super::role::Role;
-use crate::replication::divergence::LogEnd;
 use crate::replication::follower_session::FollowerUpdate;
-use crate::replication::leadership::{IsrRound, Outcome, Proposal};
+use crate::replication::rules::divergence::LogEnd;
+use crate::replication::rules::leadership::{IsrRound, Outcome, Proposal};
 use crate::replication::waiting::FetchWaiter;
 
 impl Partition {

@@ -19,8 +19,8 @@ use parking_lot::{MappedRwLockReadGuard, RwLockReadGuard};
 
 use super::replica::Replica;
 use super::role::{FollowerState, Role};
-use crate::replication::divergence::cut_offset;
 use crate::replication::fetch_fields::LocalStart;
+use crate::replication::rules::divergence::cut_offset;
 
 #[derive(Debug, thiserror::Error)]
 pub enum FollowError {

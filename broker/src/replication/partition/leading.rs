@@ -3,7 +3,7 @@
 //!
 //! The *session* here is this broker's with the coordinators. `Shared::lease` says whether it is
 //! certainly alive. If not, another leader may have been elected, and only the followers can prove
-//! that none was (see [`succession`](crate::replication::leadership::succession)).
+//! that none was (see [`succession`](crate::replication::rules::leadership::succession)).
 
 use ottla_common::clock::{monotonic_ms, wall_time_ms};
 use ottla_common::types::{BrokerEpoch, BrokerId};
@@ -15,9 +15,9 @@ use parking_lot::{MappedRwLockReadGuard, MutexGuard, RwLockReadGuard};
 use super::replica::Replica;
 use super::role::{LeaderState, Role, check_epoch};
 use super::{ACKS_ALL, AppendRefused, AppendRequest, FirstWrite};
-use crate::replication::divergence::LogEnd;
-use crate::replication::leadership::succession::{LeadershipStatus, Successor};
-use crate::replication::leadership::{
+use crate::replication::rules::divergence::LogEnd;
+use crate::replication::rules::leadership::succession::{LeadershipStatus, Successor};
+use crate::replication::rules::leadership::{
     Ends, FetchRefused, FollowerFetch, InSyncFollower, Leadership,
 };
 

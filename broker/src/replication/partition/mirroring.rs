@@ -16,7 +16,7 @@ use ottla_storage::formats::leader_epochs::EpochEnd;
 use parking_lot::Mutex;
 
 use super::replica::Replica;
-use crate::replication::divergence::LogEnd;
+use crate::replication::rules::divergence::LogEnd;
 
 /// Whose records a partition takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

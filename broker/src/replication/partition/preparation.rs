@@ -15,7 +15,7 @@ use tracing::{info, warn};
 use super::mirroring::{Cut, Intake, PlannedCut};
 use super::replica::Replica;
 use super::role::LeaderState;
-use crate::replication::leadership::{Beginning, Leadership};
+use crate::replication::rules::leadership::{Beginning, Leadership};
 
 impl Replica {
     pub(super) fn begin_to_lead(

@@ -19,7 +19,7 @@ use ottla_storage::log::Log;
 use ottla_storage::log::reader::LogReadError;
 
 use super::{Isolation, Partition, PartitionRead, ReadPurpose, ReadRefused, ReadRequest, Reader};
-use crate::replication::divergence::{LogEnd, divergence};
+use crate::replication::rules::divergence::{LogEnd, divergence};
 use crate::replication::unified_log::remote_part::RemoteOutcome;
 
 /// A download may leave the cache before it is read, and a manifest may be replaced.

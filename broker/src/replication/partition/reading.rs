@@ -9,8 +9,8 @@ use ottla_storage::formats::leader_epochs::EpochEnd;
 use super::leading::Leading;
 use super::role::{Role, check_epoch};
 use super::{Isolation, Partition, Reader, TimestampedOffset};
-use crate::replication::leadership::succession::LeadershipStatus;
 use crate::replication::outcome;
+use crate::replication::rules::leadership::succession::LeadershipStatus;
 use crate::replication::waiting::FetchWaiter;
 
 impl Partition {

@@ -6,8 +6,8 @@ use ottla_storage::log::AppendOrigin;
 use parking_lot::Mutex;
 
 use super::mirroring::Intake;
-use crate::replication::leadership::Leadership;
-use crate::replication::role::CurrentRole;
+use crate::replication::rules::leadership::Leadership;
+use crate::replication::rules::role::CurrentRole;
 
 pub(super) enum Role {
     Leader(LeaderState),

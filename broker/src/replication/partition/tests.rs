@@ -11,8 +11,8 @@ use tokio::time::Instant;
 
 use super::{ACKS_ALL, AppendRequest, Isolation, Partition, Verification};
 use crate::replication::follower_session::{FollowerSession, Position};
-use crate::replication::leadership::IsrRound;
-use crate::replication::leadership::succession::{LeadershipStatus, Successor};
+use crate::replication::rules::leadership::IsrRound;
+use crate::replication::rules::leadership::succession::{LeadershipStatus, Successor};
 use crate::replication::tests::{leased, led_for_two};
 
 const FOLLOWER: BrokerId = BrokerId(2);

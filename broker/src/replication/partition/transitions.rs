@@ -16,8 +16,8 @@ use parking_lot::RwLockWriteGuard;
 use super::Partition;
 use super::mirroring::Intake;
 use super::role::{FollowerState, Role};
-use crate::replication::leadership::succession::Successor;
-use crate::replication::role::{NextRole, next_role};
+use crate::replication::rules::leadership::succession::Successor;
+use crate::replication::rules::role::{NextRole, next_role};
 use crate::replication::unified_log::stalls::hangs;
 
 /// Readers of the role wait behind a change of it, so the change waits only this long at a time.

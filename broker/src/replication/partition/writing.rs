@@ -17,9 +17,9 @@ use super::leading::Leading;
 use super::{
     ACKS_ALL, AppendRefused, AppendRequest, Appended, FirstWrite, Partition, TransactionMarker,
 };
-use crate::replication::divergence::LogEnd;
 use crate::replication::follower_session::FollowerUpdate;
-use crate::replication::settings::Durability;
+use crate::replication::rules::divergence::LogEnd;
+use crate::replication::rules::settings::Durability;
 
 impl Partition {
     /// Appends records as the leader. The records have their offsets when this returns; use

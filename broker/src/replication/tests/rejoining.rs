@@ -4,8 +4,8 @@ use ottla_common::types::BrokerEpoch;
 
 use super::*;
 use crate::replication::follower_session::{FollowerSession, Position};
-use crate::replication::leadership::Ends;
 use crate::replication::partition::leading::FollowerPosition;
+use crate::replication::rules::leadership::Ends;
 
 const FOLLOWER: BrokerId = BrokerId(2);
 

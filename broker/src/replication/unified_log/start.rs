@@ -14,8 +14,8 @@ use ottla_storage::error::StorageError;
 use ottla_storage::log::Log;
 
 use super::{MirrorCut, UnifiedLog};
-use crate::replication::divergence::LogEnd;
 use crate::replication::fetch_fields::LocalStart;
+use crate::replication::rules::divergence::LogEnd;
 
 impl UnifiedLog {
     pub(in crate::replication) fn set_tiering(&self, config: TieringConfig) {

@@ -11,9 +11,9 @@ use tokio::time::Instant;
 use super::messages::MarkerGuard;
 use crate::groups::Groups;
 use crate::internal_topics::{CONSUMER_OFFSETS, UncommittedReply};
-use crate::replication::divergence::LogEnd;
 use crate::replication::partition::{Partition, TransactionMarker};
 use crate::replication::replica_manager::ReplicaManager;
+use crate::replication::rules::divergence::LogEnd;
 
 /// How long a marker may take to be committed; then the coordinator writes it again. Below the
 /// timeout of requests between brokers, which closes the connection.

@@ -1,6 +1,6 @@
 //! Distinguishes a log directory from an older copy of itself, such as a restored backup. Such a
 //! copy may lack committed records, so the broker leaves the ISRs of its partitions before it
-//! registers (see `replication::resignation` in `ottla-broker`).
+//! registers (see `replication::background::resignation` in `ottla-broker`).
 //!
 //! Each directory has a generation, a number in the file `directory-generation` that grows at every
 //! start, at every clean stop and about once a minute in between. The coordinator's tree holds the

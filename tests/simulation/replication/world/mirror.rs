@@ -8,7 +8,7 @@
 mod copying;
 
 use ottla_broker::mirror::rules;
-use ottla_broker::replication::divergence::mirrored_end_of;
+use ottla_broker::replication::rules::divergence::mirrored_end_of;
 use ottla_common::cluster_tree::MirroredTopic;
 use ottla_common::mirror::{MirrorState, StopReason};
 use ottla_metadata::image::Guarded;

@@ -26,10 +26,10 @@ use crate::mirror::copying::findings::Finding;
 use crate::mirror::link::LocalBroker;
 use crate::mirror::progress::Progress;
 use crate::mirror::rules;
-use crate::replication::divergence::LogEnd;
 use crate::replication::partition::Partition;
 use crate::replication::partition::copying::CopyError;
 use crate::replication::partition::mirroring::Cut;
+use crate::replication::rules::divergence::LogEnd;
 
 /// The pause after a failure. It doubles with each further one.
 const PAUSE_MIN: Duration = Duration::from_millis(50);

@@ -1,0 +1,15 @@
+//! The tasks that look after all replicas of a broker.
+//!
+//! - [`isr_changes`] writes the leaders' ISR changes to the coordinator.
+//! - [`resignation`] removes this broker from the ISRs of partitions whose records it has lost,
+//!   which it detects with the record of its [`directories`].
+//! - [`disk_watch`] reports disks that hang or are full to the controller.
+//! - [`log_audit`] compares the logs with the tree.
+//! - [`housekeeping`] runs the periodic work on the logs.
+
+pub(crate) mod directories;
+pub(crate) mod disk_watch;
+pub(crate) mod housekeeping;
+pub(crate) mod isr_changes;
+pub(crate) mod log_audit;
+pub mod resignation;

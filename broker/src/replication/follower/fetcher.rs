@@ -1,0 +1,507 @@
+//! A fetcher replicates partitions of one leader over one connection.
+//!
+//! The leader holds a fetch while it has nothing to send. If this broker has something to report
+//! meanwhile (more is on disk, or it follows another partition), it sends the next request
+//! immediately, and the leader answers the held one with an empty response. Records are thus
+//! flushed while more are fetched, and commits do not wait for a timer.
+//!
+//! The last fetch for a partition tells the old leader that another one was elected. The old leader
+//! may be cut off from the coordinators and not know.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use ottla_common::kafka_client::{ClientError, Connection, Pending};
+use ottla_common::log_throttle::LogThrottle;
+use ottla_common::shutdown::Shutdown;
+use ottla_common::types::{BrokerEpoch, BrokerId};
+use ottla_common::{panics, tasks};
+use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::messages::fetch::request::ReplicaState;
+use ottla_protocol::messages::fetch::response::PartitionData;
+use ottla_protocol::messages::fetch::{FetchRequest, FetchResponse};
+use ottla_protocol::wire::Records;
+use ottla_storage::error::AppendError;
+use ottla_storage::formats::leader_epochs::EpochEnd;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
+use tracing::{debug, error, info, warn};
+
+use super::assignments::Assignments;
+use crate::peers::{PeerError, Peers};
+use crate::replication::fetch_fields::{LocalStart, answered_at, cleaned_offset, set_last_answer};
+use crate::replication::fetch_sessions::{INITIAL_EPOCH, NO_SESSION};
+use crate::replication::follower_session::Key;
+use crate::replication::partition::following::Fetched;
+use crate::replication::partition::{FollowError, Partition};
+use crate::replication::rules::leadership::succession::Successor;
+use crate::replication::throttle::Throttles;
+
+/// The pause before reconnecting to a leader.
+const RECONNECT_PAUSE: Duration = Duration::from_millis(50);
+
+/// How often a fetcher warns of partitions that it cannot store. Each is retried every second.
+const WARNED_EVERY: Duration = Duration::from_secs(30);
+
+/// The maximum number of requests in flight: one that the leader holds, and one that ends its wait.
+const IN_FLIGHT_MAX: usize = 2;
+
+/// The `replica.fetch.*` settings.
+#[derive(Clone, Debug)]
+pub struct FetchRules {
+    pub min_bytes: i32,
+    /// `replica.fetch.max.bytes`, a limit for each partition.
+    pub partition_max_bytes: i32,
+    pub response_max_bytes: i32,
+    pub wait_max_ms: i32,
+    pub backoff: Duration,
+}
+
+/// State shared by all fetchers of a broker.
+pub struct Fetching {
+    pub peers: Peers,
+    pub rules: FetchRules,
+    /// The bandwidth limits of reassignments.
+    pub throttles: Arc<Throttles>,
+    /// This broker's current broker epoch; `None` while it is not registered.
+    pub broker_epoch: watch::Receiver<Option<BrokerEpoch>>,
+}
+
+pub(crate) struct Fetcher {
+    leader: BrokerId,
+    fetching: Arc<Fetching>,
+    assignments: Mutex<Assignments>,
+    /// Wakes the task when `assignments` may have something to tell the leader.
+    news: Notify,
+    /// The partitions whose new log start offsets are not on disk yet, and a signal for them.
+    trimmed: Mutex<BTreeMap<Key, Trimmed>>,
+    has_trimmed: Notify,
+    warnings: LogThrottle,
+}
+
+struct Trimmed {
+    partition: Arc<Partition>,
+    leader_epoch: i32,
+    log_start_offset: i64,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum FetchError {
+    #[error(transparent)]
+    Peer(#[from] PeerError),
+    #[error(transparent)]
+    Client(#[from] ClientError),
+    #[error("the leader refuses to be fetched from: {0:?}")]
+    Refused(ErrorCode),
+    #[error("this broker has registered again")]
+    BrokerEpoch,
+}
+
+/// A fetch session on one connection.
+struct Session {
+    connection: Connection,
+    broker_epoch: BrokerEpoch,
+    /// The fetch session's ID, `NO_SESSION` until the leader assigns one, and its next epoch.
+    id: i32,
+    epoch: i32,
+    /// When the leader sent the last response that was processed, by the leader's clock. The next
+    /// request returns it, which proves to the leader that this broker still followed then. A
+    /// leader that cannot renew its session with the coordinators needs this proof to keep serving
+    /// clients (see `leadership::succession`).
+    answered_at_ms: Option<u64>,
+    /// Pending requests, each with its number on this connection.
+    in_flight: VecDeque<(u64, Pending<FetchRequest>)>,
+    next_number: u64,
+}
+
+impl Fetcher {
+    pub(crate) fn new(leader: BrokerId, fetching: Arc<Fetching>) -> Arc<Self> {
+        Arc::new(Self {
+            leader,
+            fetching,
+            assignments: Mutex::default(),
+            news: Notify::new(),
+            trimmed: Mutex::default(),
+            has_trimmed: Notify::new(),
+            warnings: LogThrottle::new(WARNED_EVERY),
+        })
+    }
+
+    pub(crate) fn follow(self: &Arc<Self>, partition: &Arc<Partition>, leader_epoch: i32) {
+        let key = key_of(partition);
+        if !self.assignments.lock().follow(key, partition, leader_epoch) {
+            return;
+        }
+        // The leader may need this replica's flushed offset to commit, so each flush is reported.
+        let (fetcher, flushed) = (Arc::downgrade(self), key);
+        partition.watchers().on_flushed(Some(Arc::new(move || {
+            if let Some(fetcher) = fetcher.upgrade() {
+                fetcher.assignments.lock().touch(flushed);
+                fetcher.news.notify_one();
+            }
+        })));
+        self.news.notify_one();
+    }
+
+    pub(crate) fn leave(&self, partition: &Partition) {
+        // Read before locking `assignments`, to avoid a deadlock: `elected` locks the partition's
+        // role, and a flush may hold that lock while its callback waits for `assignments`.
+        let elected = partition.elected();
+        if self.assignments.lock().leave(key_of(partition), elected) {
+            self.news.notify_one();
+        }
+    }
+
+    /// Fetches until shutdown.
+    pub(crate) async fn run(self: Arc<Self>, shutdown: Shutdown) {
+        tokio::select! {
+            () = self.fetch_until(shutdown) => {}
+            () = self.keep_writing_starts() => {}
+        }
+    }
+
+    async fn fetch_until(&self, shutdown: Shutdown) {
+        loop {
+            tokio::select! {
+                () = shutdown.stopped() => return,
+                () = self.has_work() => {}
+            }
+            let ended = tokio::select! {
+                () = shutdown.stopped() => return,
+                ended = self.fetch() => ended,
+            };
+            let Err(error) = ended else { continue };
+            match &error {
+                FetchError::Refused(_)
+                | FetchError::Peer(PeerError::Handshake(_) | PeerError::Refused { .. }) => {
+                    warn!(leader = %self.leader, %error, "cannot follow");
+                }
+                // Expected until the controller has elected another leader.
+                FetchError::Peer(_) | FetchError::Client(_) | FetchError::BrokerEpoch => {
+                    debug!(leader = %self.leader, %error, "cannot follow");
+                }
+            }
+            tokio::select! {
+                () = shutdown.stopped() => return,
+                () = tokio::time::sleep(RECONNECT_PAUSE) => {}
+            }
+        }
+    }
+
+    async fn has_work(&self) {
+        while self.assignments.lock().is_empty() {
+            self.news.notified().await;
+        }
+    }
+
+    /// Fetches over one connection, until no partition is followed any more.
+    async fn fetch(&self) -> Result<(), FetchError> {
+        let mut epochs = self.fetching.broker_epoch.clone();
+        let registered = epochs.wait_for(Option::is_some).await;
+        let broker_epoch = registered.ok().and_then(|epoch| *epoch);
+        let broker_epoch = broker_epoch.ok_or(FetchError::BrokerEpoch)?;
+        let connection = self.fetching.peers.connect(self.leader).await?;
+        info!(leader = %self.leader, "following");
+        self.assignments.lock().begin_session();
+        let mut session = Session {
+            connection,
+            broker_epoch,
+            id: NO_SESSION,
+            epoch: INITIAL_EPOCH,
+            answered_at_ms: None,
+            in_flight: VecDeque::new(),
+            next_number: 0,
+        };
+        loop {
+            self.send(&mut session).await?;
+            if session.in_flight.is_empty() && self.assignments.lock().is_empty() {
+                return Ok(());
+            }
+            let retry_at = self.assignments.lock().next_retry();
+            let retry = async {
+                match retry_at {
+                    Some(at) => tokio::time::sleep_until(at).await,
+                    None => std::future::pending().await,
+                }
+            };
+            let has_room = session.in_flight.len() < IN_FLIGHT_MAX && session.id != NO_SESSION;
+            let is_asking = !session.in_flight.is_empty();
+            let answered = tokio::select! {
+                answer = session.answer(), if is_asking => Some(answer?),
+                () = self.news.notified(), if has_room || !is_asking => None,
+                () = retry, if has_room || !is_asking => None,
+                _ = epochs.wait_for(|now| *now != Some(broker_epoch)) => {
+                    return Err(FetchError::BrokerEpoch);
+                }
+            };
+            if let Some((number, response)) = answered {
+                self.take(&mut session, number, response)?;
+            }
+        }
+    }
+
+    /// Sends the next request if there are changes to report or no request is in flight.
+    async fn send(&self, session: &mut Session) -> Result<(), FetchError> {
+        let rules = &self.fetching.rules;
+        let now = Instant::now();
+        let is_asking = !session.in_flight.is_empty();
+        let (wanted, asks_for_something) = {
+            let mut assignments = self.assignments.lock();
+            if assignments.has_throttled(now) {
+                // Charging 0 bytes only asks how long the shared throttle is still exceeded.
+                let wait = self.fetching.throttles.follower.count(0);
+                if !wait.is_zero() {
+                    assignments.extend_pauses(now + wait, now);
+                }
+            }
+            if is_asking {
+                let has_room = session.in_flight.len() < IN_FLIGHT_MAX && session.id != NO_SESSION;
+                if !has_room || !assignments.has_news(now) {
+                    return Ok(());
+                }
+            } else if session.id == NO_SESSION {
+                // Without a session, every request has to name all partitions.
+                assignments.begin_session();
+            }
+            let wanted = assignments.take_news(rules.partition_max_bytes, session.next_number, now);
+            let asks_for_something = assignments.asks_for_something();
+            let tells_something = session.id != NO_SESSION && !wanted.forgotten.is_empty();
+            if !asks_for_something && !tells_something {
+                // All partitions are paused after errors. Fetching resumes with a new session.
+                (session.id, session.epoch) = (NO_SESSION, INITIAL_EPOCH);
+                return Ok(());
+            }
+            (wanted, asks_for_something)
+        };
+        let mut request = FetchRequest {
+            replica_state: ReplicaState {
+                replica_id: self.fetching.peers.own_id().0,
+                replica_epoch: session.broker_epoch.0,
+                ..ReplicaState::default()
+            },
+            max_wait_ms: if asks_for_something { rules.wait_max_ms } else { 0 },
+            min_bytes: rules.min_bytes,
+            max_bytes: rules.response_max_bytes,
+            session_id: session.id,
+            session_epoch: session.epoch,
+            topics: wanted.topics,
+            forgotten_topics_data: wanted.forgotten,
+            ..FetchRequest::default()
+        };
+        set_last_answer(&mut request, session.answered_at_ms);
+        if session.id != NO_SESSION {
+            session.epoch = session.epoch.checked_add(1).unwrap_or(1);
+        }
+        let pending = session.connection.dispatch(i16::MAX, &request).await?;
+        session.in_flight.push_back((session.next_number, pending));
+        session.next_number += 1;
+        Ok(())
+    }
+
+    /// Processes the leader's response to the request with this `number`.
+    fn take(
+        &self,
+        session: &mut Session,
+        number: u64,
+        response: FetchResponse,
+    ) -> Result<(), FetchError> {
+        match ErrorCode::from_code(response.error_code) {
+            ErrorCode::None => {}
+            ErrorCode::FetchSessionIdNotFound
+            | ErrorCode::InvalidFetchSessionEpoch
+            | ErrorCode::FetchSessionTopicIdError => {
+                // The leader has closed the session: start a new one with all partitions. Requests
+                // in flight get the same error.
+                (session.id, session.epoch) = (NO_SESSION, INITIAL_EPOCH);
+                return Ok(());
+            }
+            error => return Err(FetchError::Refused(error)),
+        }
+        session.answered_at_ms = session.answered_at_ms.max(answered_at(&response));
+        if session.id == NO_SESSION && response.session_id != NO_SESSION {
+            (session.id, session.epoch) = (response.session_id, 1);
+        }
+        for topic in response.responses {
+            for data in topic.partitions {
+                let key = (topic.topic_id, data.partition_index);
+                let followed = self.assignments.lock().answered(key, number);
+                let Some((partition, leader_epoch)) = followed else { continue };
+                let is_stalled = partition.log().is_stalled();
+                // Anything but an append may need a sync, which would hold up all partitions.
+                let only_appends = data.error_code == 0 && data.diverging_epoch.epoch < 0;
+                if is_stalled && !(only_appends && partition.replica().follows_in_memory()) {
+                    let backoff = self.fetching.rules.backoff;
+                    self.assignments.lock().failed(key, backoff, Instant::now());
+                    continue;
+                }
+                let log_start_offset = if only_appends { data.log_start_offset } else { 0 };
+                self.take_partition(&partition, leader_epoch, data);
+                if partition.log().lacks_start(log_start_offset) {
+                    let trimmed = Trimmed { partition, leader_epoch, log_start_offset };
+                    self.trimmed.lock().insert(key, trimmed);
+                    self.has_trimmed.notify_one();
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs beside the fetches, which must not wait for a sync.
+    async fn keep_writing_starts(self: &Arc<Self>) {
+        loop {
+            self.has_trimmed.notified().await;
+            let fetcher = Arc::clone(self);
+            panics::propagate(tasks::spawn_blocking(move || fetcher.write_starts()).await);
+            self.news.notify_one();
+        }
+    }
+
+    /// Brings new log start offsets to disk, so that the next request can report them.
+    fn write_starts(&self) {
+        let trimmed = std::mem::take(&mut *self.trimmed.lock());
+        for (key, Trimmed { partition, leader_epoch, log_start_offset }) in trimmed {
+            let backoff = self.fetching.rules.backoff;
+            match take_start(&partition, leader_epoch, log_start_offset) {
+                Ok(()) | Err(FollowError::NotFollowing(_)) => self.assignments.lock().touch(key),
+                Err(_) => self.assignments.lock().failed(key, backoff, Instant::now()),
+            }
+        }
+    }
+
+    fn take_partition(&self, partition: &Partition, leader_epoch: i32, data: PartitionData) {
+        let key = key_of(partition);
+        let name = partition.topic_partition().clone();
+        let size = data.records.as_ref().map_or(0, |records| records.len() as u64);
+        let high_watermark = data.high_watermark;
+        let taken = take_data(partition, leader_epoch, data);
+        let mut assignments = self.assignments.lock();
+        let Err(problem) = taken else {
+            assignments.succeeded(key);
+            // A replica that has reached the high watermark counts as in sync, and is not
+            // throttled.
+            if partition.replica().is_throttled_as_follower()
+                && partition.log().log_end_offset() < high_watermark
+            {
+                let wait = self.fetching.throttles.follower.count(size);
+                assignments.pause(key, wait, Instant::now());
+            }
+            return;
+        };
+        match &problem {
+            Problem::Leader(error) => {
+                debug!(partition = %name, leader = %self.leader, ?error, "cannot be fetched now");
+            }
+            Problem::Here(FollowError::NotFollowing(_)) => {}
+            Problem::Here(FollowError::LacksCommitted { offset, high_watermark }) => {
+                error!(
+                    partition = %name, leader = %self.leader, offset, high_watermark,
+                    "the leader lacks committed records: not following it, to keep them. To serve \
+                     this copy, stop the leader; if no other leader is elected, run \"ottla \
+                     topics elect --unclean {}:{}\". To give the records up, set \
+                     unclean.leader.election.enable=true for the topic",
+                    name.topic, name.partition
+                );
+                let leader = Some(self.leader);
+                assignments.leave(key, Successor { leader_epoch, leader });
+                return;
+            }
+            Problem::Here(error) => {
+                if let Some(failures) = self.warnings.count() {
+                    let leader = self.leader;
+                    warn!(partition = %name, %leader, failures, %error, "cannot be followed");
+                }
+            }
+        }
+        assignments.failed(key, self.fetching.rules.backoff, Instant::now());
+    }
+}
+
+impl Session {
+    /// Waits for the response to the oldest request in flight.
+    async fn answer(&mut self) -> Result<(u64, FetchResponse), ClientError> {
+        match self.in_flight.front_mut() {
+            Some((number, pending)) => {
+                let (number, answer) = (*number, pending.await);
+                self.in_flight.pop_front();
+                answer.map(|response| (number, response))
+            }
+            None => std::future::pending().await,
+        }
+    }
+}
+
+enum Problem {
+    /// The leader answered with an error for the partition.
+    Leader(ErrorCode),
+    /// The leader's data could not be applied.
+    Here(FollowError),
+}
+
+impl From<FollowError> for Problem {
+    fn from(error: FollowError) -> Self {
+        Self::Here(error)
+    }
+}
+
+fn take_data(partition: &Partition, leader_epoch: i32, data: PartitionData) -> Result<(), Problem> {
+    match ErrorCode::from_code(data.error_code) {
+        ErrorCode::None => {}
+        ErrorCode::OffsetOutOfRange if data.log_start_offset >= 0 => {
+            // Check the current log end: the records may have arrived since the request was sent.
+            if partition.log().log_end_offset() >= data.log_start_offset {
+                return Err(Problem::Leader(ErrorCode::OffsetOutOfRange));
+            }
+            let start_over =
+                || partition.following(leader_epoch)?.start_over_at(data.log_start_offset);
+            return Ok(tasks::block_in_place(start_over)?);
+        }
+        error @ ErrorCode::OffsetMovedToTieredStorage => {
+            let start =
+                LocalStart::of(&data.unknown_tagged_fields).ok_or(Problem::Leader(error))?;
+            return Ok(tasks::block_in_place(|| {
+                partition.following(leader_epoch)?.start_at_local(&start)
+            })?);
+        }
+        error => return Err(Problem::Leader(error)),
+    }
+    if data.diverging_epoch.epoch >= 0 {
+        let at = &data.diverging_epoch;
+        let diverging = EpochEnd { epoch: at.epoch, end_offset: at.end_offset };
+        tasks::block_in_place(|| partition.following(leader_epoch)?.truncate_diverging(diverging))?;
+        return Ok(());
+    }
+    // Before the high watermark moves, which may start a compaction.
+    let cleaned = cleaned_offset(&data.unknown_tagged_fields);
+    if cleaned > 0 {
+        partition.following(leader_epoch)?.note_cleaned_everywhere(cleaned);
+    }
+    let records = match data.records {
+        Some(Records::Bytes(bytes)) => bytes,
+        _ => Bytes::new(),
+    };
+    let (high_watermark, log_start_offset) = (data.high_watermark, data.log_start_offset);
+    let fetched = Fetched { records, high_watermark, log_start_offset };
+    match partition.following(leader_epoch)?.append_fetched(fetched) {
+        // Another response has brought these records already.
+        Err(FollowError::Append(AppendError::OffsetsOutOfOrder { .. })) => Ok(()),
+        taken => Ok(taken?),
+    }
+}
+
+/// Brings the leader's log start offset to disk. Waits for syncs.
+fn take_start(partition: &Partition, leader_epoch: i32, offset: i64) -> Result<(), FollowError> {
+    let log = partition.log();
+    if offset > log.local().offsets().synced {
+        // Before the role is locked.
+        log.local().flush()?;
+    }
+    partition.following(leader_epoch)?.move_start(offset)?;
+    Ok(log.local().write_start()?)
+}
+
+fn key_of(partition: &Partition) -> Key {
+    (partition.topic_id(), partition.topic_partition().partition)
+}

@@ -1,0 +1,17 @@
+//! The decisions of replication, without I/O, so that tests and the simulator can drive them.
+//!
+//! - [`role`] decides whether a replica leads or follows, and [`settings`] derives its settings
+//!   from the topic's configs.
+//! - [`leadership`] decides which records are committed (see [`high_watermark`]) and which replicas
+//!   are in sync.
+//! - [`divergence`] finds the offset from which two logs differ.
+//! - `ownership` decides whether a log may be given up.
+//! - [`read_replica`] sends consumers to a follower in their rack.
+
+pub mod divergence;
+pub(crate) mod high_watermark;
+pub mod leadership;
+pub(super) mod ownership;
+pub(crate) mod read_replica;
+pub mod role;
+pub mod settings;
