@@ -5,6 +5,8 @@
 
 #[path = "tidy/orders.rs"]
 mod orders;
+#[path = "tidy/partition.rs"]
+mod partition;
 #[path = "tidy/three_ways.rs"]
 mod three_ways;
 
