@@ -73,7 +73,7 @@ impl Recovery<'_> {
                 }
                 break;
             };
-            if !is_cut && !self.lost_its_end(&segment, &next) {
+            if !is_cut && !self.lost_its_end(&segment, &next)? {
                 unless_full(segment.seal().map_err(segment.error("close the indexes of")))?;
             } else if was_whole && segment.end_offset() <= next.base_offset() {
                 self.fill(&segment, next.base_offset(), epochs)?;
@@ -158,29 +158,29 @@ impl Recovery<'_> {
     /// Whether a segment ends before the next one begins: unsynced data at the end of a file may be
     /// lost without a trace. The next segments must then go, or the log would have a hole.
     /// (Compaction, which leaves gaps on purpose, moves the recovery point past them first.)
-    fn lost_its_end(&self, segment: &Segment, next: &Segment) -> bool {
+    fn lost_its_end(&self, segment: &Segment, next: &Segment) -> Result<bool, StorageError> {
         let end_offset = segment.end_offset();
         if self
             .expected
             .is_some_and(|it| it.had_records_behind(segment, end_offset, next.base_offset()))
         {
-            return true;
+            return Ok(true);
         }
         if self.is_deleted_before(next.base_offset()) {
-            return false;
+            return Ok(false);
         }
         if self.options.was_clean || self.options.recovery_point_is_lost {
             // The gap may be one that compaction left.
-            return false;
+            return Ok(false);
         }
-        let gap = next.base_offset().saturating_sub(end_offset);
-        // A larger gap is one that the segment's indexes could not span, so the log rolled there.
-        let is_hole = gap != 0 && gap <= i64::from(i32::MAX);
+        // The log leaves a gap only before a batch that a segment's indexes could not reach.
+        let is_hole = next.base_offset() != end_offset
+            && reach_of_first_batch(next)?.saturating_sub(end_offset) <= i64::from(i32::MAX);
         if is_hole {
             let (file, next) = (segment.file().path().display(), next.base_offset());
             warn!(%file, end_offset, next, "the end of a segment was not completely written");
         }
-        is_hole
+        Ok(is_hole)
     }
 
     /// Whether all records before `offset` were deleted, so that a gap there is no damage. A log
@@ -261,5 +261,17 @@ impl Recovery<'_> {
             Some(entry) => segment.append_aborted(entry).map_err(segment.error("index")),
             None => Ok(()),
         }
+    }
+}
+
+/// The last offset of the batch at a segment's base offset; the base offset if there is none.
+fn reach_of_first_batch(segment: &Segment) -> Result<i64, StorageError> {
+    let length = segment.file().length().map_err(segment.error("read"))?;
+    match BatchScan::new(segment.file(), 0, length, SEQUENTIAL_PIECE_BYTES).next_batch() {
+        Ok(Some(batch)) if batch.header.base_offset == segment.base_offset() => {
+            Ok(batch.header.last_offset())
+        }
+        Err(ScanError::Io(source)) => Err(segment.error("read")(source)),
+        Ok(_) | Err(ScanError::Invalid { .. }) => Ok(segment.base_offset()),
     }
 }

@@ -192,6 +192,37 @@ fn a_gap_of_billions_of_offsets_within_one_fetch_survives_a_crash() {
     assert_eq!(offsets_of(&follower.open()), offsets);
 }
 
+fn two_records_at(offset: i64) -> Vec<u8> {
+    let mut batch = plain(2, NOW_MS).to_vec();
+    ottla_protocol::record_batch::set_base_offset(&mut batch, offset).unwrap();
+    batch
+}
+
+#[test]
+fn batches_on_both_sides_of_the_reach_of_an_index_survive_a_crash() {
+    let reach = 2 + i64::from(i32::MAX);
+    for second in [1_500_000_000, reach - 1, reach, reach + 1] {
+        let follower = Fixture::new(LogConfig::default());
+        let log = follower.open();
+        log.append_as_follower(two_records_at(0).into(), NOW_MS).unwrap();
+        let later = [second, 3_000_000_000].map(two_records_at).concat();
+        log.append_as_follower(later.into(), NOW_MS).unwrap();
+        log.flush().unwrap();
+        drop(log);
+        let expected = [0, 1, second, second + 1, 3_000_000_000, 3_000_000_001];
+        assert_eq!(offsets_of(&follower.open()), expected);
+    }
+}
+
+#[test]
+fn a_leader_refuses_records_behind_the_highest_offset() {
+    let fixture = Fixture::new(LogConfig::default());
+    let log = fixture.open();
+    log.append_as_follower(two_records_at(i64::MAX - 3).into(), NOW_MS).unwrap();
+    assert!(matches!(append(&log, plain(2, NOW_MS)), Err(AppendError::InvalidRecord { .. })));
+    assert_eq!(append(&log, plain(1, NOW_MS)).unwrap().last_offset, i64::MAX - 1);
+}
+
 #[test]
 fn a_follower_may_start_inside_a_batch() {
     let (leader, follower) =

@@ -131,7 +131,10 @@ impl LogWriter {
             head.set_base_offset(offset);
             head.set_partition_leader_epoch(append.leader_epoch);
             let header = head.header();
-            offset = header.next_offset();
+            offset = header.last_offset().checked_add(1).ok_or_else(|| {
+                let message = "the partition has reached the highest offset".to_owned();
+                AppendError::InvalidRecord { message, record_errors: Vec::new() }
+            })?;
             let head = Some(head);
             placed.push(PlacedBatch { header, head, bytes, marker, transaction_version });
         }
@@ -202,10 +205,11 @@ impl LogWriter {
         let mut rest = batches;
         while let Some(first) = rest.first() {
             // As many as fit into a segment, whose indexes hold 31 bits of each offset.
+            let base_offset = self.next_base_offset(&first.header);
             let mut size = 0;
             let fitting = rest.iter().take_while(|batch| {
                 size += batch.bytes.len();
-                let span = batch.header.last_offset() - first.header.base_offset;
+                let span = batch.header.last_offset() - base_offset;
                 size <= config.segment_bytes as usize && span <= i64::from(i32::MAX)
             });
             let count = fitting.count().max(1);
@@ -316,12 +320,15 @@ impl LogWriter {
         if !active.should_roll(&whole, config, now_ms) {
             return Ok(active);
         }
-        // A segment starts where the one before it ends, so that recovery can tell when one lost
-        // its end. A gap left by compaction then lies at the start of a segment, if offsets
-        // relative to that start can express it.
+        self.roll(config, self.next_base_offset(&whole), now_ms)
+    }
+
+    /// Where a new segment for this batch would start: where the one before it ends, so that
+    /// recovery can tell when one lost its end. A gap left by compaction then lies at the start of
+    /// a segment, if offsets relative to that start can express it.
+    fn next_base_offset(&self, header: &BatchHeader) -> i64 {
         let end = self.offsets.get().end;
-        let is_near = last_offset - end <= i64::from(i32::MAX);
-        self.roll(config, if is_near { end } else { base_offset }, now_ms)
+        if header.last_offset() - end <= i64::from(i32::MAX) { end } else { header.base_offset }
     }
 
     /// Updates leader epochs, producers and transactions for a batch that is in the segment, before
