@@ -231,11 +231,11 @@ fn is_server(url: &str) -> bool {
     let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
     let with_port = authority.rsplit_once(':').filter(|_| !authority.ends_with(']'));
     let (host, port) = with_port.unwrap_or((authority, "80"));
+    let last_label = host.trim_end_matches('.').rsplit('.').next().unwrap_or_default();
     let is_host = match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
         Some(address) => address.parse::<Ipv6Addr>().is_ok(),
-        None if host.chars().all(|c| c.is_ascii_digit() || c == '.') => {
-            host.parse::<Ipv4Addr>().is_ok()
-        }
+        // In a URL, a host that ends in a number is an address.
+        None if last_label.chars().all(|c| c.is_ascii_digit()) => host.parse::<Ipv4Addr>().is_ok(),
         None => is_name(host),
     };
     is_host && port.parse::<u16>().is_ok() && path.split('/').all(|it| it.is_empty() || is_name(it))
@@ -309,7 +309,15 @@ mod tests {
 
     #[test]
     fn the_endpoint_has_no_default_and_must_be_a_server() {
-        for endpoint in ["", "a:9000", "http://a:90000", "http://a b", "http://", "http://u:p@a"] {
+        for endpoint in [
+            "",
+            "a:9000",
+            "http://a:90000",
+            "http://a.9000",
+            "http://a b",
+            "http://",
+            "http://u:p@a",
+        ] {
             assert_eq!(wrong_key("s3://a", Some(endpoint)), Some(ENDPOINT), "{endpoint}");
         }
         for endpoint in ["amazon", "https://a.example/s3/", "http://127.0.0.1:1", "http://[::1]"] {
