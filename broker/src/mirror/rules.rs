@@ -16,7 +16,8 @@ use crate::replication::rules::divergence::{LogEnd, cut_offset, divergence};
 const EPOCH_DISTANCE_MIN: i32 = 3;
 const EPOCH_DISTANCE: i32 = 10;
 
-/// The highest leader epoch of a batch that is copied. It leaves room for elections here.
+/// The highest leader epoch of the source for which a copy raises its own. It leaves room for
+/// elections here.
 pub(super) const SOURCE_EPOCH_MAX: i32 = 2_000_000_000;
 
 /// The elections that the source may hold unseen, until it mirrors this cluster in turn.

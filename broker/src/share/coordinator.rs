@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use ottla_common::clock::Clock;
 use ottla_common::shutdown::Shutdown;
-use ottla_common::tasks;
 use ottla_common::types::SHARE_GROUP_STATE;
+use ottla_common::{panics, tasks};
 use ottla_metadata::config::broker::ShareCoordinatorConfig;
 use ottla_metadata::watcher::ImageHandle;
 use ottla_protocol::ErrorCode;
@@ -73,7 +73,8 @@ async fn prune(shards: &Shards, replicas: &ReplicaManager, number: i32) -> Resul
     }
     let delete =
         move || partition.delete_records_before(needed_from).and(partition.log().write_start());
-    tasks::spawn_blocking(delete).await.unwrap_or(Err(ErrorCode::KafkaStorageError))
+    let deleted = panics::propagate(tasks::spawn_blocking(delete).await);
+    deleted.unwrap_or(Err(ErrorCode::KafkaStorageError))
 }
 
 pub(crate) fn runtime_settings(config: &ShareCoordinatorConfig) -> RuntimeSettings {

@@ -151,7 +151,7 @@ impl LogManager {
             let (weak, failed) = (Arc::downgrade(&manager), Arc::downgrade(dir));
             dir.on_failure(Box::new(move || {
                 if let (Some(manager), Some(dir)) = (weak.upgrade(), failed.upgrade()) {
-                    manager.report_failure(&dir);
+                    manager.panics().guard().run(|| manager.report_failure(&dir));
                 }
             }));
         }

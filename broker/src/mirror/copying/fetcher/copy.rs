@@ -265,7 +265,8 @@ impl PartitionCopy {
         if let Some(epoch) = new.later_epoch {
             if epoch > rules::SOURCE_EPOCH_MAX {
                 return Err(CopyFailure::Local(format!(
-                    "a batch of the source has the leader epoch {epoch}, which is too high"
+                    "a batch of the source has the leader epoch {epoch}, and the limit is {}",
+                    rules::SOURCE_EPOCH_MAX
                 )));
             }
             progress.need_epoch(epoch);
