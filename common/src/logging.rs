@@ -18,6 +18,7 @@ use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, fmt};
 
+pub use aliases::aliases_of;
 use escaping::{EscapedFields, EscapedJson};
 pub use log_levels::{LogLevels, ROOT, module_of};
 

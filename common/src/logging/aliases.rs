@@ -1,4 +1,4 @@
-//! Names under which earlier releases knew the broker's loggers. They are accepted, but not listed.
+//! Names under which earlier releases knew the broker's loggers.
 
 /// Each alias with its module, both within `ottla_broker`.
 const ALIASES: [(&str, &str); 28] = [
@@ -34,11 +34,17 @@ const ALIASES: [(&str, &str); 28] = [
 
 /// The module path of an alias, or of a name below one.
 pub(super) fn resolve(logger: &str) -> Option<String> {
-    let name = logger.strip_prefix("ottla_broker::")?;
-    ALIASES.iter().find_map(|(alias, module)| {
-        let rest = name.strip_prefix(alias)?;
-        (rest.is_empty() || rest.starts_with("::")).then(|| format!("ottla_broker::{module}{rest}"))
-    })
+    ALIASES.iter().find_map(|(alias, module)| renamed(logger, alias, module))
+}
+
+/// The aliases that select this module.
+pub fn aliases_of(logger: &str) -> impl Iterator<Item = String> {
+    ALIASES.iter().filter_map(|(alias, module)| renamed(logger, module, alias))
+}
+
+fn renamed(logger: &str, from: &str, to: &str) -> Option<String> {
+    let rest = logger.strip_prefix("ottla_broker::")?.strip_prefix(from)?;
+    (rest.is_empty() || rest.starts_with("::")).then(|| format!("ottla_broker::{to}{rest}"))
 }
 
 #[cfg(test)]

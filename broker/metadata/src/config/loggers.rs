@@ -7,7 +7,7 @@
 //!
 //! FATAL, which Kafka has and `tracing` has not, turns logging off.
 
-use ottla_common::logging::{LogLevels, ROOT, module_of};
+use ottla_common::logging::{LogLevels, ROOT, aliases_of, module_of};
 use tracing::level_filters::LevelFilter;
 use tracing::warn;
 
@@ -62,7 +62,12 @@ pub fn describe(levels: &LogLevels) -> Vec<ConfigEntry> {
         doc: None,
     };
     let kafkas = KAFKAS.map(|(name, module)| (name.to_owned(), levels.of(module)));
-    kafkas.into_iter().chain(levels.all()).map(entry).collect()
+    let mut loggers = levels.all();
+    // `kafka-configs` changes only the loggers that are listed.
+    for (module, level) in loggers.clone() {
+        loggers.extend(aliases_of(&module).map(|alias| (alias, level)));
+    }
+    kafkas.into_iter().chain(loggers).map(entry).collect()
 }
 
 /// Applies all changes or none. Fails where Kafka does, with Kafka's messages.
@@ -149,6 +154,16 @@ mod tests {
         assert_eq!(levels.of("ottla_storage::cleaner::pass"), LevelFilter::ERROR);
         let shown = describe(&levels).into_iter().find(|entry| entry.name == "kafka.log");
         assert_eq!(shown.unwrap().value.unwrap(), "DEBUG");
+    }
+
+    #[test]
+    fn an_alias_is_listed_with_the_level_of_its_module() {
+        let module = "ottla_broker::replication::background::log_audit::warnings";
+        let alias = "ottla_broker.replication.log_audit.warnings";
+        let levels: LogLevels = format!("info,{module}=warn").parse().unwrap();
+        assert!(listed(&levels).contains(&(alias.to_owned(), "WARN".to_owned())));
+        alter(&levels, &[change(AlterOp::Set, alias, "DEBUG")], false).unwrap();
+        assert_eq!(levels.of(module), LevelFilter::DEBUG);
     }
 
     #[test]
