@@ -11,11 +11,13 @@
 //! 1. the role;
 //! 2. the planned cut of a copy, or the lock under which a move replaces the local log;
 //! 3. the leadership;
-//! 4. the local log's locks, which order appends;
-//! 5. the list of the followers' sessions, and then the state of one session.
+//! 4. the log manager's and then the local log's locks, which order appends;
+//! 5. those of the watchers: the list of the followers' sessions and then the state of one session,
+//!    the waiting requests, or the fetcher's assignments.
 //!
 //! The one exception is the callback after a flush, which reads the role even if its thread does so
-//! already. A thread that holds the role for writing must therefore not call `Log::flush`.
+//! already. A thread that holds the role for writing must therefore not flush the local log, as
+//! `Log::move_start` and `Log::evict` may. The copy that a move makes has no callback yet.
 
 mod committing;
 pub(crate) mod copying;
