@@ -264,12 +264,14 @@ impl Recovery<'_> {
     }
 }
 
-/// The last offset of the batch at a segment's base offset; the base offset if there is none.
+/// The last offset of the valid batch at a segment's base offset; the base offset if there is none.
 fn reach_of_first_batch(segment: &Segment) -> Result<i64, StorageError> {
     let length = segment.file().length().map_err(segment.error("read"))?;
-    match BatchScan::new(segment.file(), 0, length, SEQUENTIAL_PIECE_BYTES).next_batch() {
+    let mut scan = BatchScan::new(segment.file(), 0, length, SEQUENTIAL_PIECE_BYTES);
+    match scan.next_batch() {
         Ok(Some(batch)) if batch.header.base_offset == segment.base_offset() => {
-            Ok(batch.header.last_offset())
+            let is_valid = scan.has_right_crc(&batch).map_err(segment.error("read"))?;
+            Ok(if is_valid { batch.header.last_offset() } else { segment.base_offset() })
         }
         Err(ScanError::Io(source)) => Err(segment.error("read")(source)),
         Ok(_) | Err(ScanError::Invalid { .. }) => Ok(segment.base_offset()),
