@@ -60,8 +60,8 @@ const PARTS: [(&str, &str); 5] = [
     ("ottla_storage", "ottla_broker::storage"),
 ];
 
-/// Modules that inherit their level from another one than their parent, because Kafka has one
-/// logger for the work of both.
+/// The first module of each pair inherits its level from the second instead of from its parent,
+/// because Kafka has one logger for the work of both.
 const INHERITS: [(&str, &str); 2] = [
     ("ottla_broker::admin", "ottla_broker::controller"),
     ("ottla_broker::replication::unified_log", "ottla_broker::replication::partition"),

@@ -123,9 +123,9 @@ impl Partition {
     /// the log itself has changed. Later tombstones and transaction markers stay: a replica that
     /// missed one would keep a deleted or aborted record, and show it when it leads.
     ///
-    /// Followers report that offset in their fetches, and the leader answers with the minimum over
-    /// all assigned replicas. It is not stored, so in a new role everything stays until all have
-    /// reported again.
+    /// Followers report how far they are compacted, and the leader answers with the minimum over
+    /// all assigned replicas; `share_compaction` sends both for idle partitions. The minimum is not
+    /// stored, so in a new role everything stays until all have reported again.
     fn hold_tombstones(&self, role: &Role) {
         self.log().local().set_cleaned_elsewhere(match role {
             Role::Leader(leader) => leader.leadership.lock().cleaned_elsewhere(),
