@@ -13,7 +13,6 @@ use ottla_common::shutdown::Shutdown;
 use ottla_common::tls::{Acceptor, ClientAuth, TlsError};
 use ottla_metadata::config::broker::{BrokerConfig, TlsConfig};
 use ottla_metadata::config::listeners::protocol_of;
-use ottla_metadata::limits::FRAME_SIZE_MAX;
 use ottla_storage::formats::meta_properties;
 use tokio::net::TcpListener;
 
@@ -91,13 +90,13 @@ pub(super) fn tls_error(listener: &str, error: &TlsError) -> Error {
 /// listener if that uses TLS.
 pub(crate) fn dialler(config: &BrokerConfig, bound: &[Bound]) -> Result<Dialler, Error> {
     let rules = &config.replication;
-    let response_max = usize::try_from(rules.replica_fetch_response_max_bytes).unwrap_or(0);
     let defaults = ClientOptions::default();
     let connect_timeout_ms = config.network.socket_connection_setup_timeout_ms;
     let mut options = ClientOptions {
         connect_timeout_ms: connect_timeout_ms.unwrap_or(defaults.connect_timeout_ms),
         request_timeout_ms: u64::from(rules.replica_socket_timeout_ms),
-        response_bytes_max: response_max.saturating_add(FRAME_SIZE_MAX),
+        // A follower has to copy every batch that its leader has accepted, under any limits.
+        response_bytes_max: usize::MAX,
         ..defaults
     };
     let listener = config.inter_broker_listener.clone();

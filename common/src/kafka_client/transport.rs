@@ -25,6 +25,10 @@ use crate::tasks;
 /// The maximum number of bytes that the writer collects for one write.
 const WRITE_BYTES: usize = 1 << 20;
 
+/// Read as a size, the first bytes of TLS and HTTP are more than this. So a server of another
+/// protocol is recognized, however large the later responses may be.
+const FIRST_RESPONSE_BYTES_MAX: usize = 256 << 20;
+
 const CLOSED: &str = "the broker closed the connection";
 
 /// A request that waits for its response.
@@ -93,9 +97,12 @@ impl Shared {
             stop: CancellationToken::new(),
         });
         let (read_half, write_half) = tokio::io::split(stream);
-        let codec = FrameCodec::new(options.response_bytes_max);
-        let frames =
-            FramedRead::new(read_half, ResponseDecoder { codec, progress_at: Instant::now() });
+        let decoder = ResponseDecoder {
+            codec: FrameCodec::new(options.response_bytes_max.min(FIRST_RESPONSE_BYTES_MAX)),
+            later_codec: Some(FrameCodec::new(options.response_bytes_max)),
+            progress_at: Instant::now(),
+        };
+        let frames = FramedRead::new(read_half, decoder);
         tasks::spawn(read_answers(Arc::clone(&shared), frames));
         tasks::spawn(write_requests(Arc::clone(&shared), write_half, requests));
         shared
@@ -201,6 +208,8 @@ impl Shared {
 /// out, since its retry would be no faster.
 struct ResponseDecoder {
     codec: FrameCodec,
+    /// Replaces `codec` after the first response.
+    later_codec: Option<FrameCodec>,
     /// When a read last ended in the middle of a response.
     progress_at: Instant,
 }
@@ -213,6 +222,9 @@ impl Decoder for ResponseDecoder {
         let frame = self.codec.decode(bytes)?;
         if frame.is_none() && !bytes.is_empty() {
             self.progress_at = Instant::now();
+        }
+        if let Some(codec) = self.later_codec.take_if(|_| frame.is_some()) {
+            self.codec = codec;
         }
         Ok(frame)
     }

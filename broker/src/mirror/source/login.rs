@@ -48,6 +48,8 @@ pub(in crate::mirror) fn options(
         security,
         connect_timeout_ms: CONNECT_TIMEOUT_MS,
         request_timeout_ms: REQUEST_TIMEOUT_MS,
+        // The source decides how large its batches are.
+        response_bytes_max: usize::MAX,
         ..ClientOptions::named(format!("ottla-mirror-{link}"))
     })
 }
