@@ -55,6 +55,7 @@ mod tests;
 use std::any::Any;
 use std::future::Future;
 use std::net::SocketAddr;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::Duration;
 
@@ -107,6 +108,10 @@ pub struct ConnectionInfo {
     pub muted_until: Mutex<Option<Instant>>,
     /// State that handlers keep for this connection. Dropped with it.
     pub attachment: Mutex<Option<Arc<dyn Any + Send + Sync>>>,
+    /// No more requests are read, so those that wait for nothing in particular should end.
+    pub(crate) is_closing: AtomicBool,
+    /// Another broker replicates over this connection.
+    pub(crate) is_follower: AtomicBool,
     pub(crate) trace: ConnectionTrace,
 }
 
@@ -132,6 +137,8 @@ impl ConnectionInfo {
             peer,
             listener,
             protocol,
+            is_closing: AtomicBool::new(false),
+            is_follower: AtomicBool::new(false),
             identity: OnceLock::new(),
             groups: ArcSwap::default(),
             client_software: OnceLock::new(),

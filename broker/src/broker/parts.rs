@@ -31,6 +31,7 @@ use crate::replication::follower::fetcher::{FetchRules, Fetching};
 use crate::replication::follower::fetcher_pool::FetcherPool;
 use crate::replication::log_dir_moves::RateSource;
 use crate::replication::replica_manager::{ReplicaManager, ReplicaManagerParts};
+use crate::replication::rules::pipeline::DEPTH_MAX;
 use crate::replication::throttle::Throttles;
 use crate::schemas::http::RegistryParts;
 use crate::schemas::{Schemas, SchemasParts};
@@ -220,11 +221,15 @@ fn fetching(
 
 pub(super) fn fetch_rules(config: &BrokerConfig) -> FetchRules {
     let rules = &config.replication;
+    // On a quiet connection, a fetch is answered only after the waits of all earlier ones.
+    let wait_limit_ms = rules.replica_socket_timeout_ms as usize / (2 * DEPTH_MAX);
+    let wait_limit_ms = i32::try_from(wait_limit_ms).unwrap_or(i32::MAX);
+    // With a size or a wait of 0 the leader would hold no fetch, and the pipeline would spin.
     FetchRules {
-        min_bytes: rules.replica_fetch_min_bytes,
+        min_bytes: rules.replica_fetch_min_bytes.max(1),
         partition_max_bytes: rules.replica_fetch_max_bytes,
-        response_max_bytes: rules.replica_fetch_response_max_bytes,
-        wait_max_ms: rules.replica_fetch_wait_max_ms,
+        response_max_bytes: rules.replica_fetch_response_max_bytes.max(1),
+        wait_max_ms: rules.replica_fetch_wait_max_ms.min(wait_limit_ms).max(1),
         backoff: Duration::from_millis(u64::from(rules.replica_fetch_backoff_ms)),
     }
 }

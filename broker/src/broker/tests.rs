@@ -119,6 +119,8 @@ fn configs_reach_sockets_and_fetchers() {
         "replica.fetch.max.bytes" = "7" => partition_max_bytes == 7,
         "replica.fetch.min.bytes" = "7" => min_bytes == 7,
         "replica.fetch.response.max.bytes" = "7" => response_max_bytes == 7,
+        "replica.fetch.response.max.bytes" = "0" => response_max_bytes == 1,
+        "replica.socket.timeout.ms" = "3200" => wait_max_ms == 100,
     }
 }
 

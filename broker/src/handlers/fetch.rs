@@ -8,8 +8,8 @@
 //!   divergences immediately, and records too if a partition has more than the response can take.
 //! - Followers read up to the log's end, and their positions advance the high watermark and change
 //!   the ISR. A replica fetch must come from a connection authenticated as that broker, at its
-//!   current epoch; otherwise it is CLUSTER_AUTHORIZATION_FAILED and has no effect. A waiting
-//!   follower fetch gets an empty response when the follower's next one arrives.
+//!   current epoch; otherwise it is CLUSTER_AUTHORIZATION_FAILED and has no effect. A follower's
+//!   fetches form a [pipeline](crate::replication::rules::pipeline).
 //! - From version 11, followers serve consumers up to their high watermark. A leader names a
 //!   follower in the consumer's rack if `replica.selector.class` is Kafka's rack-aware selector
 //!   (KIP-392).
@@ -71,14 +71,7 @@ const WAIT_MAX: Duration = Duration::from_secs(30);
 pub(crate) fn handle(context: Context, request: FetchRequest) -> Served {
     let limits = Limits::new(&context, &request);
     Served::Now(match follower::of(&context, &request) {
-        Ok(Some(follower)) => {
-            // A follower's next fetch waits for this one's read, since they share the session.
-            let mut serving = Box::pin(follower::serve(context, request, follower, limits));
-            let Some(reply) = serving.as_mut().now_or_never() else {
-                return Served::Later(serving);
-            };
-            reply
-        }
+        Ok(Some(follower)) => follower::serve(context, &request, follower, limits),
         Ok(None) if is_search(&request) => Ok(search::serve(context, request, limits)),
         Ok(None) => serve_consumer(context, request, limits),
         Err(error) => refuse(&context.answer(), &request, error),

@@ -8,6 +8,7 @@
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -200,6 +201,7 @@ impl Connection {
     /// Stops reading. Pending responses are still sent for a short time.
     fn close(&mut self, close: Close) {
         if self.closing.is_none() {
+            self.info.is_closing.store(true, Ordering::Relaxed);
             self.closing = Some((close, Instant::now() + limits::CLOSING_TIMEOUT));
         }
     }
@@ -368,6 +370,8 @@ impl Connection {
     fn has_room(&self) -> bool {
         let in_flight = self.waiting.len() + self.writer.frames();
         let unread_size_max = match self.unread.supply() {
+            // Commits wait for its reports, and its session limits the responses.
+            _ if self.info.is_follower.load(Ordering::Relaxed) => usize::MAX,
             MemoryLeft::Plenty => limits::REPLY_SIZE_QUEUED_MAX,
             MemoryLeft::Scarce => limits::UNREAD_REPLY_SIZE_MAX,
             // Followers keep being served, so that replicas stay in sync whatever clients do.

@@ -8,6 +8,7 @@ mod tls;
 
 use std::io::{Seek, Write};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -44,6 +45,8 @@ const MUTE: u8 = b'm';
 const WHO: u8 = b'w';
 /// Authenticates the client as a broker.
 const BROKER: u8 = b'b';
+/// Marks the connection as a follower's.
+const FOLLOWER: u8 = b'F';
 
 struct Fake {
     /// Correlation IDs in the order of dispatch.
@@ -102,6 +105,10 @@ impl Dispatch for FakeDispatch {
             BROKER => {
                 info.peer_broker.set(ottla_common::types::BrokerId(2)).unwrap();
                 Ok(Reply::Now(reply(id, Vec::new())))
+            }
+            FOLLOWER => {
+                info.is_follower.store(true, Ordering::Relaxed);
+                Ok(Reply::None)
             }
             SILENT => Ok(Reply::None),
             PANIC => panic!("a handler's bug"),

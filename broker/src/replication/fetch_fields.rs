@@ -13,18 +13,24 @@
 //! - 10003, in each partition, 8 bytes. In the request: how far the follower's log is compacted. In
 //!   the response: how far all replicas are. Tombstones and transaction markers from there on stay.
 //!   Left out if it is 0, which is also what a broker without this field counts as.
+//! - 10004, 1 byte, offers and accepts the [pipeline](super::rules::pipeline). In the request: the
+//!   follower's earlier fetches that have no response yet. In the response: the pipeline's depth.
+//! - 10005, in each partition. In the request: the stream's ID (`u64`), and a byte that is 1 if the
+//!   follower throttles it. In the response: that ID, and the offsets (`i64`) at which the
+//!   follower's log must end before and after the records.
 
 use bytes::{Buf as _, Bytes};
 use ottla_common::types::BrokerId;
 use ottla_protocol::additions::{
-    ANSWERED_AT_TAG, CLEANED_OFFSET_TAG, FLUSHED_OFFSET_TAG, LOCAL_START_TAG, SUCCESSORS_TAG,
-    array_of, data_of, tagged_field,
+    ANSWERED_AT_TAG, CLEANED_OFFSET_TAG, FLUSHED_OFFSET_TAG, LOCAL_START_TAG, PIPELINE_TAG,
+    STREAM_TAG, SUCCESSORS_TAG, array_of, data_of, tagged_field,
 };
 use ottla_protocol::messages::fetch::request::{FetchPartition, ForgottenTopic};
 use ottla_protocol::messages::fetch::{FetchRequest, FetchResponse};
 use ottla_protocol::wire::UnknownTaggedField;
 
 use super::rules::leadership::succession::Successor;
+use super::rules::pipeline::stream::{Continuation, Stream};
 
 pub(crate) fn set_flushed_offset(partition: &mut FetchPartition, flushed_offset: i64) {
     partition.unknown_tagged_fields =
@@ -66,6 +72,39 @@ pub(crate) fn set_last_answer(request: &mut FetchRequest, time_ms: Option<u64>) 
 
 pub(crate) fn last_answer(request: &FetchRequest) -> Option<u64> {
     array_of(&request.unknown_tagged_fields, ANSWERED_AT_TAG).map(u64::from_be_bytes)
+}
+
+/// Adds the unanswered fetches to a request, or the depth to a response, after the time.
+pub(crate) fn add_fetch_count(fields: &mut Vec<UnknownTaggedField>, count: usize) {
+    fields.push(tagged_field(PIPELINE_TAG, &[u8::try_from(count).unwrap_or(u8::MAX)]));
+}
+
+/// `None` if the other broker does not know the pipeline.
+pub(crate) fn fetch_count(fields: &[UnknownTaggedField]) -> Option<usize> {
+    data_of(fields, PIPELINE_TAG)?.first().copied().map(usize::from)
+}
+
+/// Adds the field after those that a partition has.
+pub(crate) fn add_stream(partition: &mut FetchPartition, stream: Stream) {
+    let data = [&stream.id.to_be_bytes()[..], &[u8::from(stream.is_throttled)]].concat().into();
+    partition.unknown_tagged_fields.push(UnknownTaggedField { tag: STREAM_TAG, data });
+}
+
+pub(crate) fn stream(partition: &FetchPartition) -> Option<Stream> {
+    let mut data: &[u8] = data_of(&partition.unknown_tagged_fields, STREAM_TAG)?;
+    Some(Stream { id: data.try_get_u64().ok()?, is_throttled: data.try_get_u8().ok()? == 1 })
+}
+
+pub(crate) fn add_continuation(fields: &mut Vec<UnknownTaggedField>, named: Continuation) {
+    let data = [named.stream.to_be_bytes(), named.from.to_be_bytes(), named.to.to_be_bytes()];
+    let place = fields.partition_point(|field| field.tag < STREAM_TAG);
+    fields.insert(place, tagged_field(STREAM_TAG, data.as_flattened()));
+}
+
+pub(crate) fn continuation(fields: &[UnknownTaggedField]) -> Option<Continuation> {
+    let mut data: &[u8] = data_of(fields, STREAM_TAG)?;
+    let stream = data.try_get_u64().ok()?;
+    Some(Continuation { stream, from: data.try_get_i64().ok()?, to: data.try_get_i64().ok()? })
 }
 
 /// Adds a partition to the forgotten ones, with the election because of which the follower left it.
@@ -131,6 +170,23 @@ mod tests {
         assert_eq!(flushed_offset(&partition), 1234);
         partition.unknown_tagged_fields[0].data = bytes::Bytes::from_static(b"short");
         assert_eq!(flushed_offset(&partition), -1);
+    }
+
+    #[test]
+    fn the_fields_of_the_pipeline_are_read_as_written_and_keep_the_tags_in_order() {
+        let mut partition = FetchPartition::default();
+        assert_eq!(stream(&partition), None);
+        let throttled = Stream { id: 1 << 40, is_throttled: true };
+        add_stream(&mut partition, throttled);
+        assert_eq!(stream(&partition), Some(throttled));
+        let mut fields = Vec::new();
+        assert_eq!((fetch_count(&fields), continuation(&fields)), (None, None));
+        add_fetch_count(&mut fields, 16);
+        fields.push(tagged_field(LOCAL_START_TAG, &[]));
+        let named = Continuation { stream: 1, from: 2, to: 3 };
+        add_continuation(&mut fields, named);
+        assert_eq!((fetch_count(&fields), continuation(&fields)), (Some(16), Some(named)));
+        assert!(fields.is_sorted_by_key(|field| field.tag));
     }
 
     #[test]

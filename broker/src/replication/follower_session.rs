@@ -3,19 +3,19 @@
 //! [`assignments`](super::follower::assignments).
 //!
 //! A follower may fetch thousands of partitions, thousands of times a second, while only a few have
-//! new records. So no operation here visits all of them. Partitions notify the sessions that watch
+//! new records. So a fetch does not visit all of them. Partitions notify the sessions that watch
 //! them of new records ([`FollowerSession::mark`], which ends the wait of a fetch) and of a new
-//! high watermark ([`FollowerSession::mark_committed`], which does not: the follower receives it
-//! with the next response).
+//! high watermark ([`FollowerSession::mark_committed`], which ends it only if the follower may
+//! have consumers).
 //!
-//! A fetch that arrives while another one is waiting ends that wait: the follower's new positions
-//! are more urgent than the response. So a fetch may also cross the previous response on the way.
-//! Records of that response are not sent again; their partition waits for one more fetch.
+//! The session holds the leader's side of the [pipeline](super::rules::pipeline). Fetches apply
+//! their positions when they arrive, but only the oldest reads.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_common::clock::monotonic_ms;
 use ottla_common::types::BrokerId;
 use ottla_protocol::error_code::ErrorCode;
 use parking_lot::Mutex;
@@ -27,6 +27,12 @@ use super::catch_up::{CatchUpPace, SentRecords};
 use super::fetch_sessions::{FINAL_EPOCH, INITIAL_EPOCH};
 use super::partition::Partition;
 use super::rules::divergence::LogEnd;
+use super::rules::pipeline::stream::{Cursor, Sent, Stream};
+use super::rules::pipeline::window::{Arrival, Window};
+
+/// How often the ends of unreported records are repeated. If the last records of a stream were
+/// lost, nothing else would show it.
+const PROBE_INTERVAL_MS: u64 = 1_000;
 
 /// A partition's state in a follower's fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,6 +44,9 @@ pub(crate) struct Position {
     pub last_fetched_epoch: i32,
     /// The maximum size of this partition's records in one response.
     pub max_bytes: i32,
+    /// The end that counts for a commit, with the topic's durability.
+    pub stored_offset: i64,
+    pub stream: Option<Stream>,
 }
 
 impl Position {
@@ -48,6 +57,26 @@ impl Position {
 
 /// A partition in a follower's fetch; an error if it is not on this broker.
 pub(crate) type Listed = (Key, Position, Result<Arc<Partition>, ErrorCode>);
+
+/// A partition with news other than records.
+pub(crate) struct Committed {
+    pub key: Key,
+    pub position: Position,
+    pub partition: Arc<Partition>,
+    pub high_watermark: i64,
+}
+
+/// What the oldest fetch may do now.
+pub(crate) struct Turn {
+    /// It has to be answered without another read.
+    pub is_surplus: bool,
+    /// See [`Window::opens_at_ms`].
+    pub opens_at_ms: u64,
+    /// See [`Window::room`].
+    pub room: Option<usize>,
+    /// The follower's consumers may wait for a new high watermark.
+    pub has_awaited_commit: bool,
+}
 
 /// What to notify followers of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,18 +99,23 @@ pub(crate) struct FollowerSession {
 
 #[derive(Default)]
 struct State {
-    /// The session epoch that the next fetch must carry. It also identifies the latest fetch.
+    /// The session epoch that the next fetch must carry.
     epoch: i32,
     entries: BTreeMap<Key, Entry>,
     /// Partitions that may have something to send, in the order in which they became due.
     due: VecDeque<Key>,
-    /// Partitions whose high watermark advanced since it was last sent.
+    /// Partitions whose high watermark or other offsets may have changed since they were last sent.
     committed: BTreeSet<Key>,
+    /// Whether consumers are sent to followers.
+    has_readers: bool,
+    has_awaited_commit: bool,
+    window: Window,
+    next_probe_ms: u64,
     /// When this broker sent the last response that the follower had received before its latest
     /// fetch, by this broker's clock.
     answered_at_ms: Option<u64>,
-    /// Partitions that are due, but whose records were on their way when the latest fetch was sent.
-    crossed: Vec<Key>,
+    /// Partitions that are due again after the next fetch or response.
+    postponed: Vec<Key>,
     /// This many at the front of `due` were put back. One of them may need the head of a response.
     put_back: usize,
     catch_up: CatchUpPace,
@@ -90,10 +124,17 @@ struct State {
 struct Entry {
     position: Position,
     partition: Result<Arc<Partition>, ErrorCode>,
-    /// Whether the key is in `State::due`, or waits in `State::crossed` or `State::catch_up`.
+    /// Whether the key is in `State::due`, or waits in `State::postponed` or `State::catch_up`.
     is_due: bool,
-    /// The epoch of the last fetch that got records, and the position that they were for.
-    last_sent: Option<(i32, Position)>,
+    cursor: Cursor,
+}
+
+impl Entry {
+    /// The follower's position once it has the records that are on their way.
+    fn next_position(&self) -> Position {
+        let LogEnd { offset, epoch } = self.cursor.end();
+        Position { fetch_offset: offset, last_fetched_epoch: epoch, ..self.position }
+    }
 }
 
 impl State {
@@ -105,18 +146,23 @@ impl State {
         }
     }
 
+    fn resume_postponed(&mut self) {
+        self.due.extend(self.postponed.drain(..));
+        self.catch_up.give_turn();
+    }
+
     fn pop_due(&mut self) -> Option<Key> {
+        self.catch_up.pass_time(Instant::now());
         if self.put_back == 0
-            && let Some(key) = self.catch_up.resume_if_due(Instant::now())
+            && let Some(key) = self.catch_up.take_turn()
         {
             return Some(key);
         }
         while let Some(key) = self.due.pop_front() {
             self.put_back = self.put_back.saturating_sub(1);
-            let is_crossed =
-                |entry: &Entry| entry.last_sent == Some((self.epoch - 1, entry.position));
-            if self.entries.get(&key).is_some_and(is_crossed) {
-                self.crossed.push(key);
+            let response = self.window.next_response();
+            if self.entries.get(&key).is_some_and(|entry| entry.cursor.waits(response)) {
+                self.postponed.push(key);
             } else if !self.catch_up.defer(key) {
                 return Some(key);
             }
@@ -139,9 +185,8 @@ impl FollowerSession {
         self.id
     }
 
-    /// Begins a fetch: applies its partitions to the session and returns the session's new epoch,
-    /// for [`Self::is_overtaken`]. Returns INVALID_FETCH_SESSION_EPOCH if it is not the next fetch
-    /// of this session.
+    /// Applies the partitions of a fetch. Returns the epoch that the next one must carry, or
+    /// INVALID_FETCH_SESSION_EPOCH if this is not the next fetch of the session.
     pub(crate) fn begin(
         self: &Arc<Self>,
         epoch: i32,
@@ -158,24 +203,28 @@ impl FollowerSession {
         }
         state.epoch = state.epoch.checked_add(1).unwrap_or(1);
         let epoch = state.epoch;
-        let State { due, crossed, .. } = &mut *state;
-        due.extend(crossed.drain(..));
+        state.resume_postponed();
         let mut left = Vec::new();
         for key in forgotten {
             left.extend(state.entries.remove(key).map(|entry| (*key, entry)));
             state.catch_up.forget(*key);
         }
         let now = Instant::now();
+        let round_trip = Duration::from_millis(state.window.round_trip_ms());
         for (key, position, partition) in listed {
-            state.catch_up.note_position(key, position.fetch_offset, now);
+            state.catch_up.note_stored(key, position.stored_offset, round_trip, now);
             let known = state.entries.get(&key);
             // Kept, so that a key that is in `due` already is not queued twice.
             let is_due = known.is_some_and(|entry| entry.is_due);
-            let last_sent = known.and_then(|entry| entry.last_sent);
-            state.entries.insert(key, Entry { position, partition, is_due, last_sent });
+            let mut cursor = known
+                .filter(|entry| {
+                    entry.position.current_leader_epoch == position.current_leader_epoch
+                })
+                .map_or(Cursor::new(position.stream, position.end()), |entry| entry.cursor);
+            cursor.report(position.stream, position.end());
+            state.entries.insert(key, Entry { position, partition, is_due, cursor });
             state.make_due(key);
         }
-        state.catch_up.note_fetch(now);
         drop(state);
         for (key, entry) in left {
             if let Ok(partition) = entry.partition {
@@ -185,17 +234,47 @@ impl FollowerSession {
         for (key, partition) in watched {
             partition.watchers().watch_as_leader(self, key);
         }
-        // Ends the wait of the previous fetch, which is overtaken now.
-        self.changed.notify_one();
         Ok(epoch)
+    }
+
+    /// Holds a fetch that has begun, until [`Self::answer`].
+    pub(crate) fn hold(&self, fetch: Arrival, has_readers: bool) {
+        let mut state = self.state.lock();
+        state.window.arrive(fetch, monotonic_ms());
+        state.has_readers = has_readers;
+        drop(state);
+        self.changed.notify_one();
+    }
+
+    /// `max_bytes` is the follower's limit for a response.
+    pub(crate) fn turn(&self, max_bytes: usize) -> Turn {
+        let state = self.state.lock();
+        Turn {
+            is_surplus: state.window.has_surplus(),
+            opens_at_ms: state.window.opens_at_ms(),
+            room: state.window.room(max_bytes),
+            has_awaited_commit: state.has_awaited_commit,
+        }
+    }
+
+    /// Ends the oldest fetch. Returns the depth for its response.
+    pub(crate) fn answer(&self, record_bytes: usize, now_ms: u64) -> Option<usize> {
+        let state = &mut *self.state.lock();
+        state.window.answer(record_bytes, now_ms);
+        if now_ms >= state.next_probe_ms {
+            state.next_probe_ms = now_ms + PROBE_INTERVAL_MS;
+            let ahead = state.entries.iter().filter(|(_, entry)| entry.cursor.is_ahead());
+            state.committed.extend(ahead.map(|(key, _)| *key));
+        }
+        state.resume_postponed();
+        state.window.depth()
     }
 
     /// Records the send time of the last response that the follower received, which it echoes in
     /// its fetch.
     pub(crate) fn had_answer_of(&self, answered_at_ms: u64, now_ms: u64) {
         let mut state = self.state.lock();
-        let round_trip = Duration::from_millis(now_ms.saturating_sub(answered_at_ms));
-        state.catch_up.note_round_trip(round_trip);
+        state.window.note_echo(answered_at_ms, now_ms);
         state.answered_at_ms = state.answered_at_ms.max(Some(answered_at_ms));
     }
 
@@ -207,11 +286,6 @@ impl FollowerSession {
         let entry = state.entries.get(&key).filter(|entry| entry.partition.is_ok())?;
         let is_same = entry.position.current_leader_epoch == leader_epoch;
         state.answered_at_ms.filter(|_| is_same)
-    }
-
-    /// Whether a later fetch has arrived since the one with this epoch.
-    pub(crate) fn is_overtaken(&self, epoch: i32) -> bool {
-        self.state.lock().epoch != epoch
     }
 
     /// Marks a partition that may have something to send.
@@ -234,33 +308,51 @@ impl FollowerSession {
     /// Marks a partition whose high watermark advanced.
     pub(crate) fn mark_committed(&self, key: Key) {
         let mut state = self.state.lock();
-        if state.entries.contains_key(&key) {
-            state.committed.insert(key);
+        state.committed.insert(key);
+        if state.has_readers && !std::mem::replace(&mut state.has_awaited_commit, true) {
+            drop(state);
+            self.changed.notify_one();
         }
     }
 
-    /// Takes the next partition that may have something to send. That is an error if the leader
-    /// needs a position which the follower would not report again by itself.
+    /// A partition that was due had no records. The next response has its offsets.
+    pub(crate) fn note_empty(&self, key: Key) {
+        self.state.lock().committed.insert(key);
+    }
+
+    /// Takes the next partition that may have something to send, with the position to read from.
+    /// That is an error if the leader needs a position which the follower would not report again by
+    /// itself.
     pub(crate) fn next_due(&self) -> Option<Listed> {
-        let (key, position, found) = self.take_due()?;
-        let found = found.and_then(|it| match it.lacks_position(self.follower, position.end()) {
-            true => Err(ErrorCode::ReplicaNotAvailable),
-            false => Ok(it),
-        });
+        let ((key, position, found), reported) = self.take_due()?;
+        if found.as_ref().is_ok_and(|partition| partition.lacks_position(self.follower, reported)) {
+            return Some((key, position, Err(ErrorCode::ReplicaNotAvailable)));
+        }
         Some((key, position, found))
     }
 
-    fn take_due(&self) -> Option<Listed> {
-        let mut state = self.state.lock();
+    fn take_due(&self) -> Option<(Listed, LogEnd)> {
+        let state = &mut *self.state.lock();
         loop {
             let key = state.pop_due()?;
             // Skips partitions that were forgotten meanwhile.
             if let Some(entry) = state.entries.get_mut(&key) {
                 entry.is_due = false;
                 state.committed.remove(&key);
-                let entry = state.entries.get(&key)?;
-                return Some((key, entry.position, entry.partition.clone()));
+                let mut position = entry.next_position();
+                position.max_bytes = position.max_bytes.min(state.catch_up.read_bytes_max(key));
+                return Some(((key, position, entry.partition.clone()), entry.position.end()));
             }
+        }
+    }
+
+    /// Returns a partition that has had its share of the response, and has more.
+    pub(crate) fn postpone(&self, key: Key) {
+        let mut state = self.state.lock();
+        if let Some(entry) = state.entries.get_mut(&key)
+            && !std::mem::replace(&mut entry.is_due, true)
+        {
+            state.postponed.push(key);
         }
     }
 
@@ -277,16 +369,18 @@ impl FollowerSession {
         }
     }
 
-    /// The response to the fetch with this epoch has records for a position.
-    pub(crate) fn note_in_flight(&self, key: Key, position: Position, epoch: i32) {
-        if let Some(entry) = self.state.lock().entries.get_mut(&key) {
-            entry.last_sent = Some((epoch, position));
-        }
-    }
-
-    /// See [`CatchUpPace::note_sent`].
-    pub(crate) fn note_sent(&self, key: Key, sent: SentRecords, disk_pause: Duration) {
-        self.state.lock().catch_up.note_sent(key, sent, disk_pause);
+    /// The next response has records of a partition.
+    pub(crate) fn note_sent(&self, key: Key, stream: Option<Stream>, sent: SentRecords) {
+        let state = &mut *self.state.lock();
+        let Some(entry) = state.entries.get_mut(&key) else { return };
+        entry.cursor.advance(Sent {
+            stream,
+            from: sent.fetch_offset,
+            to: sent.next_offset,
+            is_backlog: sent.is_backlog(),
+            response: state.window.next_response(),
+        });
+        state.catch_up.note_sent(key, sent, Instant::now());
     }
 
     /// The partition's next read does not wait for a pause, or for other backlogs.
@@ -304,23 +398,25 @@ impl FollowerSession {
         self.state.lock().catch_up.resumes_at()
     }
 
-    /// Takes the partitions with a new high watermark for the follower. Skips those where the
-    /// follower still has to truncate its log: it would consider its diverging records committed.
-    pub(crate) fn take_committed(&self) -> Vec<(Key, Arc<Partition>)> {
+    /// Takes the partitions with new offsets for the follower. Skips those where the follower may
+    /// still have to truncate its log.
+    pub(crate) fn take_committed(&self) -> Vec<Committed> {
         let mut state = self.state.lock();
+        state.has_awaited_commit = false;
         let keys = std::mem::take(&mut state.committed);
         let entry = |key: Key| {
-            let Entry { position, partition, .. } = state.entries.get(&key)?;
-            Some((key, position.end(), partition.clone().ok()?))
+            let entry = state.entries.get(&key)?;
+            Some((key, entry.next_position(), entry.partition.clone().ok()?))
         };
         let entries: Vec<_> = keys.into_iter().filter_map(entry).collect();
         // A partition's role is locked before a session, never after it.
         drop(state);
-        entries
-            .into_iter()
-            .filter(|(_, end, partition)| partition.replica().has_prefix(*end, partition.is_copy()))
-            .map(|(key, _, partition)| (key, partition))
-            .collect()
+        let checked = entries.into_iter().filter_map(|(key, position, partition)| {
+            let epoch = position.current_leader_epoch;
+            let high_watermark = partition.leading()?.high_watermark_for(epoch, position.end())?;
+            Some(Committed { key, position, partition, high_watermark })
+        });
+        checked.collect()
     }
 
     /// Waits until there may be something to send, or another fetch has arrived.
@@ -330,137 +426,4 @@ impl FollowerSession {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use ottla_common::types::Uuid;
-
-    fn key(partition: i32) -> Key {
-        (Uuid([1; 16]), partition)
-    }
-
-    fn listed(partition: i32, fetch_offset: i64) -> Listed {
-        let position = Position {
-            current_leader_epoch: 1,
-            fetch_offset,
-            last_fetched_epoch: 0,
-            max_bytes: 100,
-        };
-        (key(partition), position, Err(ErrorCode::NotLeaderOrFollower))
-    }
-
-    fn due(session: &FollowerSession) -> Vec<(i32, i64)> {
-        let next = || session.next_due().map(|(key, at, _)| (key.1, at.fetch_offset));
-        std::iter::from_fn(next).collect()
-    }
-
-    #[test]
-    fn what_is_listed_is_due_once_until_it_is_marked_or_listed_again() {
-        let session = FollowerSession::new(BrokerId(2), 7);
-        assert_eq!(session.begin(0, vec![listed(0, 5), listed(1, 6)], &[]), Ok(1));
-        assert_eq!(due(&session), [(0, 5), (1, 6)]);
-        session.mark(key(1));
-        session.mark(key(1));
-        session.mark(key(9));
-        assert_eq!(due(&session), [(1, 6)]);
-        assert_eq!(session.begin(1, vec![listed(0, 8)], &[key(1)]), Ok(2));
-        session.mark(key(1));
-        assert_eq!(due(&session), [(0, 8)]);
-    }
-
-    #[test]
-    fn who_has_to_say_again_where_it_is_is_told_of_an_error() {
-        let session = FollowerSession::new(BrokerId(2), 7);
-        session.begin(0, vec![listed(0, 5)], &[]).unwrap();
-        assert_eq!(due(&session), [(0, 5)]);
-        session.ask_again(key(0));
-        session.ask_again(key(9));
-        let (_, _, found) = session.next_due().unwrap();
-        assert_eq!(found.err(), Some(ErrorCode::ReplicaNotAvailable));
-        assert!(session.next_due().is_none());
-    }
-
-    #[test]
-    fn what_had_no_room_comes_first_the_next_time() {
-        let session = FollowerSession::new(BrokerId(2), 7);
-        session.begin(0, vec![listed(0, 0), listed(1, 0), listed(2, 0)], &[]).unwrap();
-        let first = session.next_due().unwrap();
-        let second = session.next_due().unwrap();
-        session.put_back(second.0);
-        session.mark(first.0);
-        assert_eq!(due(&session), [(1, 0), (2, 0), (0, 0)]);
-    }
-
-    #[test]
-    fn records_on_their_way_are_not_sent_again_until_the_follower_must_have_seen_them() {
-        let session = FollowerSession::new(BrokerId(2), 7);
-        let send = |epoch| {
-            let (key, position, _) = session.next_due().unwrap();
-            session.note_in_flight(key, position, epoch);
-            position.fetch_offset
-        };
-        assert_eq!(send(session.begin(0, vec![listed(0, 5)], &[]).unwrap()), 5);
-        session.mark(key(0));
-        session.begin(1, vec![listed(0, 5), listed(1, 6)], &[]).unwrap();
-        assert_eq!(due(&session), [(1, 6)]);
-        assert_eq!(send(session.begin(2, Vec::new(), &[]).unwrap()), 5, "it has dropped them");
-        assert_eq!(send(session.begin(3, vec![listed(0, 9)], &[]).unwrap()), 9);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn after_a_pause_one_backlog_comes_first_and_the_others_after_new_records() {
-        let session = FollowerSession::new(BrokerId(2), 7);
-        session.begin(0, vec![listed(0, 0), listed(2, 0)], &[]).unwrap();
-        assert_eq!(due(&session), [(0, 0), (2, 0)]);
-        let read_began = Instant::now();
-        let sent = SentRecords { fetch_offset: 0, next_offset: 5, high_watermark: 90, read_began };
-        session.note_sent(key(0), sent, Duration::from_millis(10));
-        session.note_sent(key(2), sent, Duration::ZERO);
-        session.begin(1, vec![listed(0, 5), listed(2, 5), listed(1, 6)], &[]).unwrap();
-        assert_eq!(due(&session), [(1, 6)]);
-        tokio::time::sleep_until(session.resumes_at().unwrap()).await;
-        [0, 1].into_iter().for_each(|partition| session.mark(key(partition)));
-        assert_eq!(session.next_due().unwrap().0, key(0));
-        assert_eq!(session.resumes_at(), None, "a fetch that ends here must not wake at once");
-        assert_eq!(due(&session), [(1, 6), (2, 5)]);
-    }
-
-    /// Partitions 0 and 1 have backlogs that can wait, and 2 and 3 new records. All are due.
-    fn with_backlogs() -> Arc<FollowerSession> {
-        let session = FollowerSession::new(BrokerId(2), 7);
-        session.begin(0, (0..4).map(|partition| listed(partition, 0)).collect(), &[]).unwrap();
-        let read_began = Instant::now();
-        let sent = SentRecords { fetch_offset: 0, next_offset: 5, high_watermark: 90, read_began };
-        (0..2).for_each(|partition| session.note_sent(key(partition), sent, Duration::ZERO));
-        session
-    }
-
-    #[test]
-    fn backlogs_get_their_turns_while_other_records_fill_every_response() {
-        let session = with_backlogs();
-        assert_eq!(session.next_due().unwrap().0, key(2));
-        for backlog in 0..2 {
-            session.begin(backlog + 1, Vec::new(), &[]).unwrap();
-            assert_eq!(session.next_due().unwrap().0, key(backlog));
-        }
-    }
-
-    #[test]
-    fn a_backlog_does_not_take_the_head_of_a_response_from_what_had_no_room() {
-        let session = with_backlogs();
-        let [throttled, large] = [(); 2].map(|()| session.next_due().unwrap().0);
-        [large, throttled].into_iter().for_each(|key| session.put_back(key));
-        session.begin(1, vec![listed(0, 5)], &[]).unwrap();
-        assert_eq!(due(&session), [(2, 0), (3, 0), (0, 5), (1, 0)]);
-    }
-
-    #[test]
-    fn a_fetch_is_overtaken_by_the_next_and_by_none_else() {
-        let session = FollowerSession::new(BrokerId(2), 7);
-        let first = session.begin(0, Vec::new(), &[]).unwrap();
-        assert!(!session.is_overtaken(first));
-        assert_eq!(session.begin(5, Vec::new(), &[]), Err(ErrorCode::InvalidFetchSessionEpoch));
-        assert!(!session.is_overtaken(first));
-        session.begin(1, Vec::new(), &[]).unwrap();
-        assert!(session.is_overtaken(first));
-    }
-}
+mod tests;

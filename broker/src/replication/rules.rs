@@ -5,6 +5,7 @@
 //! - [`leadership`] decides which records are committed (see [`high_watermark`]) and which replicas
 //!   are in sync.
 //! - [`divergence`] finds the offset from which two logs differ.
+//! - [`pipeline`] decides when fetches and responses are sent, and which records continue a log.
 //! - `ownership` decides whether a log may be given up.
 //! - [`read_replica`] sends consumers to a follower in their rack.
 
@@ -12,6 +13,7 @@ pub mod divergence;
 pub(crate) mod high_watermark;
 pub mod leadership;
 pub(super) mod ownership;
+pub mod pipeline;
 pub(crate) mod read_replica;
 pub mod role;
 pub mod settings;

@@ -549,8 +549,14 @@ fn who_has_still_to_cut_its_log_is_not_told_what_is_committed() {
     let told_at = |fetch_offset, last_fetched_epoch| {
         let session = FollowerSession::new(BrokerId(2), 7);
         let (current_leader_epoch, max_bytes) = (0, 100);
-        let position =
-            Position { current_leader_epoch, fetch_offset, last_fetched_epoch, max_bytes };
+        let position = Position {
+            current_leader_epoch,
+            fetch_offset,
+            last_fetched_epoch,
+            max_bytes,
+            stored_offset: 0,
+            stream: None,
+        };
         session.begin(0, vec![(key, position, Ok(partition.clone()))], &[]).unwrap();
         session.mark_committed(key);
         session.take_committed().len()
@@ -566,14 +572,24 @@ async fn a_backlog_leaves_its_pause_when_its_partition_can_no_longer_commit() {
     partition.apply(&led_here(), Some(BrokerEpoch(0))).unwrap();
     let (key, session) = ((partition.topic_id(), 0), FollowerSession::new(BrokerId(2), 7));
     let at = |fetch_offset| {
-        let position =
-            Position { current_leader_epoch: 0, fetch_offset, last_fetched_epoch: 0, max_bytes: 9 };
+        let position = Position {
+            current_leader_epoch: 0,
+            fetch_offset,
+            last_fetched_epoch: 0,
+            max_bytes: 9,
+            stored_offset: 0,
+            stream: None,
+        };
         vec![(key, position, Ok(partition.clone()))]
     };
     session.begin(0, at(0), &[]).unwrap();
-    let read_began = Instant::now();
-    let sent = SentRecords { fetch_offset: 0, next_offset: 5, high_watermark: 90, read_began };
-    session.note_sent(key, sent, Duration::from_millis(10));
+    let sent = SentRecords {
+        fetch_offset: 0,
+        next_offset: 5,
+        high_watermark: 90,
+        ..SentRecords::default()
+    };
+    session.note_sent(key, None, SentRecords { disk_pause: Duration::from_millis(10), ..sent });
     session.begin(1, at(5), &[]).unwrap();
     assert!(session.next_due().is_none());
     for (min_insync, times_due) in [(1, 0), (2, 1)] {

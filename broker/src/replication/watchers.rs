@@ -57,8 +57,7 @@ impl Watchers {
         self.sessions.lock().retain(|(known, at)| !(*at == key && is_same(known)));
     }
 
-    /// Marks this partition in the followers' fetch sessions. `MoreCommitted` does not end the
-    /// wait of a fetch.
+    /// Marks this partition in the followers' fetch sessions.
     pub(super) fn tell_followers(&self, news: FollowerUpdate) {
         for (session, key) in self.sessions.lock().iter() {
             match (session.upgrade(), news) {

@@ -42,6 +42,10 @@ pub const ANSWERED_AT_TAG: u32 = 10_001;
 pub const SUCCESSORS_TAG: u32 = 10_002;
 /// In each partition: how far the follower, or all replicas, have compacted.
 pub const CLEANED_OFFSET_TAG: u32 = 10_003;
+/// In a follower's request: its unanswered fetches. In the response: how many the leader holds.
+pub const PIPELINE_TAG: u32 = 10_004;
+/// In each partition: the follower's stream, and in the response the offsets that continue it.
+pub const STREAM_TAG: u32 = 10_005;
 /// With OFFSET_MOVED_TO_TIERED_STORAGE: the leader's local start, and the producers there.
 pub const LOCAL_START_TAG: u32 = 10_470;
 /// In the request and in each partition: the filter, the end and the progress of a search.

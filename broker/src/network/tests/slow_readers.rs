@@ -103,3 +103,13 @@ async fn a_client_that_reads_a_little_of_a_full_socket_makes_progress() {
     let progress = async { while !advances().await {} };
     tokio::time::timeout(Duration::from_secs(60), progress).await.unwrap();
 }
+
+#[tokio::test]
+async fn a_followers_requests_are_read_while_its_responses_wait_for_the_link() {
+    let server = server_with_room(100 * MIB).await;
+    let mut follower = server.connect().await;
+    follower.write_all(&request(0, &[FOLLOWER])).await.unwrap();
+    let requests: Vec<u8> = (1..20).flat_map(|id| request(id, &[LARGE])).collect();
+    follower.write_all(&requests).await.unwrap();
+    tokio::time::timeout(Duration::from_secs(20), server.fake.wait_for(20)).await.unwrap();
+}

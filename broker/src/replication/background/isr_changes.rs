@@ -27,8 +27,11 @@ use tracing::{info, warn};
 
 use super::resignation::{LastMember, Resignation};
 use crate::metrics::Metrics;
+use crate::replication::isr_queues::Candidates;
 use crate::replication::partition::Partition;
+use crate::replication::partition::leading::Leading;
 use crate::replication::replica_manager::ReplicaManager;
+use crate::replication::rules::leadership::joining::AWAITED_MAX_MS;
 use crate::replication::rules::leadership::{IsrRound, Outcome, Proposal};
 
 /// The number of checks for lagging replicas in each `replica.lag.time.max.ms`.
@@ -59,8 +62,36 @@ struct IsrChange {
     proposal: Proposal,
 }
 
+/// Queues the partitions whose commits wait for a replica outside the ISR.
+fn note_awaiting(awaiting: &Candidates, partitions: &[Arc<Partition>]) {
+    for partition in partitions {
+        if partition.leading().is_some_and(Leading::awaits_replica) {
+            awaiting.add(partition);
+        }
+    }
+}
+
+/// Runs beside the ISR changes, which may wait long for the coordinators.
+async fn keep_ending_waits(awaiting: &Candidates) {
+    loop {
+        awaiting.added.notified().await;
+        tokio::time::sleep(Duration::from_millis(AWAITED_MAX_MS / 3)).await;
+        let partitions = awaiting.take();
+        partitions.iter().for_each(|partition| partition.end_overdue_waits(monotonic_ms()));
+        note_awaiting(awaiting, &partitions);
+    }
+}
+
 impl IsrKeeper {
     pub(crate) async fn run(self, shutdown: Shutdown) {
+        let awaiting = Candidates::default();
+        tokio::select! {
+            () = self.keep_isrs(&awaiting, shutdown) => {}
+            () = keep_ending_waits(&awaiting) => {}
+        }
+    }
+
+    async fn keep_isrs(&self, awaiting: &Candidates, shutdown: Shutdown) {
         let lag_time = Duration::from_millis(self.lag_time_max_ms);
         let interval = (lag_time / ROUNDS_PER_LAG_TIME).clamp(ROUND_MIN, ROUND_MAX);
         let mut rounds = tokio::time::interval(interval);
@@ -87,7 +118,8 @@ impl IsrKeeper {
                     self.replicas.candidates().take()
                 }
             };
-            let changes = self.due(partitions);
+            let changes = self.due(&partitions);
+            note_awaiting(awaiting, &partitions);
             for batch in changes.chunks(ISR_CHANGES_PER_MULTI_MAX) {
                 tokio::select! {
                     () = shutdown.stopped() => return,
@@ -116,7 +148,7 @@ impl IsrKeeper {
     }
 
     /// Collects the ISR changes that are due and marks them as in flight.
-    fn due(&self, partitions: Vec<Arc<Partition>>) -> Vec<IsrChange> {
+    fn due(&self, partitions: &[Arc<Partition>]) -> Vec<IsrChange> {
         let image = self.image.load();
         let (now_ms, lag_time_max_ms) = (monotonic_ms(), self.lag_time_max_ms);
         let keeps_eligible = image.features.has_eligible_replicas();
@@ -135,7 +167,7 @@ impl IsrKeeper {
             let proposal = partition.propose_isr(&round)?;
             Some(IsrChange { partition, proposal })
         };
-        partitions.into_iter().filter_map(propose).collect()
+        partitions.iter().cloned().filter_map(propose).collect()
     }
 
     async fn write(&self, changes: &[IsrChange]) {

@@ -13,11 +13,14 @@ use std::time::Duration;
 use ottla_protocol::messages::fetch::request::{FetchPartition, FetchTopic, ForgottenTopic};
 use tokio::time::Instant;
 
-use crate::replication::fetch_fields::{add_cleaned_offset, forget, set_flushed_offset};
+use crate::replication::fetch_fields::{
+    add_cleaned_offset, add_stream, forget, set_flushed_offset,
+};
 use crate::replication::follower_session::Key;
 use crate::replication::partition::Partition;
 use crate::replication::partition::replica::FollowPosition;
 use crate::replication::rules::leadership::succession::Successor;
+use crate::replication::rules::pipeline::stream::{Intake, Stream};
 
 /// The first pause after an error; it doubles up to `replica.fetch.backoff.ms`. Short, because the
 /// most common error is that a new leader does not know of its election yet.
@@ -28,6 +31,7 @@ const FIRST_PAUSE: Duration = Duration::from_millis(10);
 struct FetchState {
     leader_epoch: i32,
     position: FollowPosition,
+    is_throttled: bool,
 }
 
 struct Followed {
@@ -35,9 +39,7 @@ struct Followed {
     leader_epoch: i32,
     /// Last sent in this session.
     sent: Option<FetchState>,
-    /// The number of the first request with the current leader epoch. Answers to earlier requests
-    /// may contain records that were truncated since. `u64::MAX` until that request is built.
-    first_request: u64,
+    intake: Intake,
     /// The number of consecutive errors.
     failures: u32,
     /// The end of the current pause, if any.
@@ -49,6 +51,8 @@ pub(crate) struct Assignments {
     followed: BTreeMap<Key, Followed>,
     /// Partitions that may have changes to report.
     changed: BTreeSet<Key>,
+    /// Partitions whose changes are not worth a request before their flush.
+    unflushed: BTreeSet<Key>,
     /// Paused partitions, by the end of their pause.
     paused: BTreeSet<(Instant, Key)>,
     /// Partitions whose last answer was throttled, until they are fetched again.
@@ -58,6 +62,12 @@ pub(crate) struct Assignments {
     /// Partitions to remove from the leader's session, each with the later leader epoch for which
     /// this fetcher left it, if any.
     forgotten: BTreeMap<Key, Option<Successor>>,
+}
+
+pub(crate) struct Recipient {
+    pub partition: Arc<Partition>,
+    pub leader_epoch: i32,
+    pub intake: Intake,
 }
 
 /// The partitions of one fetch request.
@@ -94,7 +104,7 @@ impl Assignments {
             partition: Arc::clone(partition),
             leader_epoch,
             sent,
-            first_request: u64::MAX,
+            intake: Intake::default(),
             failures: 0,
             retry_at: None,
         };
@@ -121,12 +131,11 @@ impl Assignments {
         true
     }
 
-    /// Returns the partition and its leader epoch for the answer to a request; `None` if the answer
-    /// belongs to an earlier leader epoch.
-    pub(crate) fn answered(&self, key: Key, request_number: u64) -> Option<(Arc<Partition>, i32)> {
-        let found = self.followed.get(&key)?;
-        let is_valid = request_number >= found.first_request;
-        is_valid.then(|| (Arc::clone(&found.partition), found.leader_epoch))
+    /// What the answer for a partition is applied to; `None` if it is not followed.
+    pub(crate) fn recipient(&self, key: Key) -> Option<Recipient> {
+        let Followed { partition, leader_epoch, intake, .. } = self.followed.get(&key)?;
+        let partition = Arc::clone(partition);
+        Some(Recipient { partition, leader_epoch: *leader_epoch, intake: *intake })
     }
 
     /// Whether the leader's session contains any partitions.
@@ -147,6 +156,7 @@ impl Assignments {
         if let Some(followed) = self.followed.get_mut(&key) {
             followed.retry_at = Some(at);
             self.paused.insert((at, key));
+            self.unflushed.remove(&key);
             self.changed.remove(&key);
         }
     }
@@ -186,7 +196,10 @@ impl Assignments {
         let is_asked = |followed: &Followed| followed.retry_at.is_none();
         let asked = self.followed.iter().filter(|(_, followed)| is_asked(followed));
         self.changed = asked.map(|(key, _)| *key).collect();
-        self.followed.values_mut().for_each(|followed| followed.sent = None);
+        for followed in self.followed.values_mut() {
+            followed.sent = None;
+            followed.intake.close();
+        }
         self.sent_count = 0;
     }
 
@@ -196,8 +209,20 @@ impl Assignments {
         self.throttled.remove(&key);
         if let Some(followed) = self.followed.get_mut(&key) {
             followed.failures = 0;
-            self.changed.insert(key);
+            if followed.is_streaming() && followed.partition.replica().awaits_flush(i64::MAX) {
+                self.unflushed.insert(key);
+            } else {
+                self.changed.insert(key);
+            }
         }
+    }
+
+    /// Begins a new stream, because the log has changed otherwise than by an append.
+    pub(crate) fn restart(&mut self, key: Key) {
+        if let Some(followed) = self.followed.get_mut(&key) {
+            followed.intake.close();
+        }
+        self.touch(key);
     }
 
     /// Pauses a partition whose answer could not be applied, with exponential backoff.
@@ -205,6 +230,7 @@ impl Assignments {
         let Some(followed) = self.followed.get_mut(&key) else { return };
         let factor = 1_u32 << followed.failures.min(16);
         followed.failures += 1;
+        followed.intake.close();
         self.pause_until(key, now + FIRST_PAUSE.saturating_mul(factor).min(pause_max));
         self.remove_from_session(key);
     }
@@ -253,7 +279,7 @@ impl Assignments {
         }
         // Entries without a change are dropped, so that each is checked only once.
         while let Some(key) = self.changed.first() {
-            if self.followed.get(key).is_some_and(Followed::has_news) {
+            if self.followed.get(key).is_some_and(|followed| followed.is_news(&followed.state())) {
                 return true;
             }
             self.changed.pop_first();
@@ -270,20 +296,23 @@ impl Assignments {
     ) -> Wanted {
         self.end_pauses(now);
         let mut wanted = Wanted::default();
+        self.changed.append(&mut self.unflushed);
         for key in std::mem::take(&mut self.changed) {
             let Some(followed) = self.followed.get_mut(&key) else { continue };
             let state = followed.state();
-            if followed.sent.is_some_and(|sent| !state.is_news_after(&sent)) {
+            if !followed.is_news(&state) {
                 continue;
             }
-            if followed.sent.is_none_or(|sent| sent.leader_epoch != followed.leader_epoch) {
-                followed.first_request = request_number;
+            if !followed.is_streaming() {
+                followed.intake.close();
             }
+            let id = followed.intake.open(request_number);
             self.sent_count += usize::from(followed.sent.is_none());
             followed.sent = Some(state);
             self.throttled.remove(&key);
             self.forgotten.remove(&key);
-            let partition = state.fetch_partition(key.1, partition_max_bytes);
+            let mut partition = state.fetch_partition(key.1, partition_max_bytes);
+            add_stream(&mut partition, Stream { id, is_throttled: state.is_throttled });
             match wanted.topics.last_mut().filter(|topic| topic.topic_id == key.0) {
                 Some(topic) => topic.partitions.push(partition),
                 None => wanted.topics.push(FetchTopic {
@@ -308,11 +337,17 @@ impl Assignments {
 impl Followed {
     fn state(&self) -> FetchState {
         let position = self.partition.replica().follow_position();
-        FetchState { leader_epoch: self.leader_epoch, position }
+        let is_throttled = self.partition.replica().is_throttled_as_follower();
+        FetchState { leader_epoch: self.leader_epoch, position, is_throttled }
     }
 
-    fn has_news(&self) -> bool {
-        self.sent.is_none_or(|sent| self.state().is_news_after(&sent))
+    /// Whether the leader knows the stream whose responses are accepted.
+    fn is_streaming(&self) -> bool {
+        self.sent.is_some() && self.intake.is_open()
+    }
+
+    fn is_news(&self, state: &FetchState) -> bool {
+        !self.intake.is_open() || self.sent.is_none_or(|sent| state.is_news_after(&sent))
     }
 }
 

@@ -1,18 +1,18 @@
 //! A fetcher replicates partitions of one leader over one connection.
 //!
-//! The leader holds a fetch while it has nothing to send. If this broker has something to report
-//! meanwhile (more is on disk, or it follows another partition), it sends the next request
-//! immediately, and the leader answers the held one with an empty response. Records are thus
-//! flushed while more are fetched, and commits do not wait for a timer.
+//! It runs the follower's side of the [pipeline](crate::replication::rules::pipeline). If this
+//! broker has something to report (more is on disk, or it follows another partition), it sends the
+//! next request immediately, so commits wait neither for a timer nor for a response.
 //!
 //! The last fetch for a partition tells the old leader that another one was elected. The old leader
 //! may be cut off from the coordinators and not know.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
+use ottla_common::clock::monotonic_ms;
 use ottla_common::kafka_client::{ClientError, Connection, Pending};
 use ottla_common::log_throttle::LogThrottle;
 use ottla_common::shutdown::Shutdown;
@@ -23,21 +23,23 @@ use ottla_protocol::messages::fetch::request::ReplicaState;
 use ottla_protocol::messages::fetch::response::PartitionData;
 use ottla_protocol::messages::fetch::{FetchRequest, FetchResponse};
 use ottla_protocol::wire::Records;
-use ottla_storage::error::AppendError;
-use ottla_storage::formats::leader_epochs::EpochEnd;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tracing::{debug, error, info, warn};
 
-use super::assignments::Assignments;
+use super::apply::{Problem, take_data, take_start};
+use super::assignments::{Assignments, Recipient, Wanted};
 use crate::peers::{PeerError, Peers};
-use crate::replication::fetch_fields::{LocalStart, answered_at, cleaned_offset, set_last_answer};
+use crate::replication::fetch_fields::{
+    add_fetch_count, answered_at, continuation, fetch_count, set_last_answer,
+};
 use crate::replication::fetch_sessions::{INITIAL_EPOCH, NO_SESSION};
 use crate::replication::follower_session::Key;
-use crate::replication::partition::following::Fetched;
 use crate::replication::partition::{FollowError, Partition};
 use crate::replication::rules::leadership::succession::Successor;
+use crate::replication::rules::pipeline::credits::{Credits, Taken};
+use crate::replication::rules::pipeline::stream::Verdict;
 use crate::replication::throttle::Throttles;
 
 /// The pause before reconnecting to a leader.
@@ -45,9 +47,6 @@ const RECONNECT_PAUSE: Duration = Duration::from_millis(50);
 
 /// How often a fetcher warns of partitions that it cannot store. Each is retried every second.
 const WARNED_EVERY: Duration = Duration::from_secs(30);
-
-/// The maximum number of requests in flight: one that the leader holds, and one that ends its wait.
-const IN_FLIGHT_MAX: usize = 2;
 
 /// The `replica.fetch.*` settings.
 #[derive(Clone, Debug)]
@@ -115,6 +114,8 @@ struct Session {
     /// Pending requests, each with its number on this connection.
     in_flight: VecDeque<(u64, Pending<FetchRequest>)>,
     next_number: u64,
+    /// A flush is known by the last partition of its response, and the log end there.
+    credits: Credits<(Arc<Partition>, i64)>,
 }
 
 impl Fetcher {
@@ -176,6 +177,7 @@ impl Fetcher {
             let Err(error) = ended else { continue };
             match &error {
                 FetchError::Refused(_)
+                | FetchError::Client(ClientError::Wire { .. })
                 | FetchError::Peer(PeerError::Handshake(_) | PeerError::Refused { .. }) => {
                     warn!(leader = %self.leader, %error, "cannot follow");
                 }
@@ -214,28 +216,36 @@ impl Fetcher {
             answered_at_ms: None,
             in_flight: VecDeque::new(),
             next_number: 0,
+            credits: Credits::default(),
         };
+        let mut registered_again = pin!(epochs.wait_for(|now| *now != Some(broker_epoch)));
         loop {
-            self.send(&mut session).await?;
+            let is_flushed =
+                |(partition, end): &(Arc<Partition>, i64)| !partition.replica().awaits_flush(*end);
+            session.credits.release(monotonic_ms(), is_flushed);
+            while let Some((wanted, asks_for_something)) = self.next_request(&session) {
+                self.send(&mut session, wanted, asks_for_something).await?;
+            }
             if session.in_flight.is_empty() && self.assignments.lock().is_empty() {
                 return Ok(());
             }
             let retry_at = self.assignments.lock().next_retry();
-            let retry = async {
-                match retry_at {
+            let release_at = session.credits.next_release_ms().map(|at_ms| {
+                Instant::now() + Duration::from_millis(at_ms.saturating_sub(monotonic_ms()))
+            });
+            let timer = async {
+                match retry_at.into_iter().chain(release_at).min() {
                     Some(at) => tokio::time::sleep_until(at).await,
                     None => std::future::pending().await,
                 }
             };
-            let has_room = session.in_flight.len() < IN_FLIGHT_MAX && session.id != NO_SESSION;
-            let is_asking = !session.in_flight.is_empty();
+            let has_room = session.credits.has_room();
             let answered = tokio::select! {
-                answer = session.answer(), if is_asking => Some(answer?),
-                () = self.news.notified(), if has_room || !is_asking => None,
-                () = retry, if has_room || !is_asking => None,
-                _ = epochs.wait_for(|now| *now != Some(broker_epoch)) => {
-                    return Err(FetchError::BrokerEpoch);
-                }
+                biased;
+                _ = &mut registered_again => return Err(FetchError::BrokerEpoch),
+                answer = session.answer() => Some(answer?),
+                () = self.news.notified(), if has_room => None,
+                () = timer, if has_room => None,
             };
             if let Some((number, response)) = answered {
                 self.take(&mut session, number, response)?;
@@ -243,46 +253,43 @@ impl Fetcher {
         }
     }
 
-    /// Sends the next request if there are changes to report or no request is in flight.
-    async fn send(&self, session: &mut Session) -> Result<(), FetchError> {
-        let rules = &self.fetching.rules;
+    /// The partitions of the next request, if there is news or a credit to return, and whether the
+    /// leader's session has any partitions after it.
+    fn next_request(&self, session: &Session) -> Option<(Wanted, bool)> {
+        if !session.credits.has_room() {
+            return None;
+        }
         let now = Instant::now();
-        let is_asking = !session.in_flight.is_empty();
-        let (wanted, asks_for_something) = {
-            let mut assignments = self.assignments.lock();
-            if assignments.has_throttled(now) {
-                // Charging 0 bytes only asks how long the shared throttle is still exceeded.
-                let wait = self.fetching.throttles.follower.count(0);
-                if !wait.is_zero() {
-                    assignments.extend_pauses(now + wait, now);
-                }
+        let mut assignments = self.assignments.lock();
+        if assignments.has_throttled(now) {
+            // Charging 0 bytes only asks how long the shared throttle is still exceeded.
+            let wait = self.fetching.throttles.follower.count(0);
+            if !wait.is_zero() {
+                assignments.extend_pauses(now + wait, now);
             }
-            if is_asking {
-                let has_room = session.in_flight.len() < IN_FLIGHT_MAX && session.id != NO_SESSION;
-                if !has_room || !assignments.has_news(now) {
-                    return Ok(());
-                }
-            } else if session.id == NO_SESSION {
-                // Without a session, every request has to name all partitions.
-                assignments.begin_session();
-            }
-            let wanted = assignments.take_news(rules.partition_max_bytes, session.next_number, now);
-            let asks_for_something = assignments.asks_for_something();
-            let tells_something = session.id != NO_SESSION && !wanted.forgotten.is_empty();
-            if !asks_for_something && !tells_something {
-                // All partitions are paused after errors. Fetching resumes with a new session.
-                (session.id, session.epoch) = (NO_SESSION, INITIAL_EPOCH);
-                return Ok(());
-            }
-            (wanted, asks_for_something)
-        };
+        }
+        let is_due = session.credits.is_due() && assignments.asks_for_something();
+        (is_due || assignments.has_news(now)).then(|| {
+            let max_bytes = self.fetching.rules.partition_max_bytes;
+            let wanted = assignments.take_news(max_bytes, session.next_number, now);
+            (wanted, assignments.asks_for_something())
+        })
+    }
+
+    async fn send(
+        &self,
+        session: &mut Session,
+        wanted: Wanted,
+        may_wait: bool,
+    ) -> Result<(), FetchError> {
+        let rules = &self.fetching.rules;
         let mut request = FetchRequest {
             replica_state: ReplicaState {
                 replica_id: self.fetching.peers.own_id().0,
                 replica_epoch: session.broker_epoch.0,
                 ..ReplicaState::default()
             },
-            max_wait_ms: if asks_for_something { rules.wait_max_ms } else { 0 },
+            max_wait_ms: if may_wait { rules.wait_max_ms } else { 0 },
             min_bytes: rules.min_bytes,
             max_bytes: rules.response_max_bytes,
             session_id: session.id,
@@ -292,9 +299,8 @@ impl Fetcher {
             ..FetchRequest::default()
         };
         set_last_answer(&mut request, session.answered_at_ms);
-        if session.id != NO_SESSION {
-            session.epoch = session.epoch.checked_add(1).unwrap_or(1);
-        }
+        add_fetch_count(&mut request.unknown_tagged_fields, session.credits.send());
+        session.epoch = session.epoch.checked_add(1).unwrap_or(1);
         let pending = session.connection.dispatch(i16::MAX, &request).await?;
         session.in_flight.push_back((session.next_number, pending));
         session.next_number += 1;
@@ -310,42 +316,32 @@ impl Fetcher {
     ) -> Result<(), FetchError> {
         match ErrorCode::from_code(response.error_code) {
             ErrorCode::None => {}
-            ErrorCode::FetchSessionIdNotFound
-            | ErrorCode::InvalidFetchSessionEpoch
-            | ErrorCode::FetchSessionTopicIdError => {
-                // The leader has closed the session: start a new one with all partitions. Requests
-                // in flight get the same error.
-                (session.id, session.epoch) = (NO_SESSION, INITIAL_EPOCH);
-                return Ok(());
-            }
+            // A session belongs to its connection, so errors of the session need a new one too.
             error => return Err(FetchError::Refused(error)),
         }
         session.answered_at_ms = session.answered_at_ms.max(answered_at(&response));
-        if session.id == NO_SESSION && response.session_id != NO_SESSION {
-            (session.id, session.epoch) = (response.session_id, 1);
-        }
+        session.id = response.session_id;
+        let depth = fetch_count(&response.unknown_tagged_fields);
+        let mut taken = Taken { depth, record_bytes: 0, flush: None };
         for topic in response.responses {
             for data in topic.partitions {
+                let bytes = data.records.as_ref().map_or(0, Records::len);
+                taken.record_bytes += bytes;
                 let key = (topic.topic_id, data.partition_index);
-                let followed = self.assignments.lock().answered(key, number);
-                let Some((partition, leader_epoch)) = followed else { continue };
-                let is_stalled = partition.log().is_stalled();
-                // Anything but an append may need a sync, which would hold up all partitions.
-                let only_appends = data.error_code == 0 && data.diverging_epoch.epoch < 0;
-                if is_stalled && !(only_appends && partition.replica().follows_in_memory()) {
-                    let backoff = self.fetching.rules.backoff;
-                    self.assignments.lock().failed(key, backoff, Instant::now());
-                    continue;
+                let Some(recipient) = self.assignments.lock().recipient(key) else { continue };
+                let named = continuation(&data.unknown_tagged_fields);
+                let log = recipient.partition.log();
+                match recipient.intake.judge(number, named, log.log_end_offset()) {
+                    Verdict::Continues => self.take_partition(&recipient, data),
+                    Verdict::Broken => self.fail(&recipient, &Problem::BrokenStream),
+                    Verdict::Outdated => {}
                 }
-                let log_start_offset = if only_appends { data.log_start_offset } else { 0 };
-                self.take_partition(&partition, leader_epoch, data);
-                if partition.log().lacks_start(log_start_offset) {
-                    let trimmed = Trimmed { partition, leader_epoch, log_start_offset };
-                    self.trimmed.lock().insert(key, trimmed);
-                    self.has_trimmed.notify_one();
+                if bytes > 0 {
+                    taken.flush = Some((Arc::clone(&recipient.partition), log.log_end_offset()));
                 }
             }
         }
+        session.credits.take(taken, monotonic_ms());
         Ok(())
     }
 
@@ -371,26 +367,59 @@ impl Fetcher {
         }
     }
 
-    fn take_partition(&self, partition: &Partition, leader_epoch: i32, data: PartitionData) {
+    fn take_partition(&self, recipient: &Recipient, data: PartitionData) {
+        let Recipient { ref partition, leader_epoch, .. } = *recipient;
         let key = key_of(partition);
-        let name = partition.topic_partition().clone();
+        // Anything but an append may need a sync, which would hold up all partitions.
+        let only_appends = data.error_code == 0 && data.diverging_epoch.epoch < 0;
+        if partition.log().is_stalled()
+            && !(only_appends && partition.replica().follows_in_memory())
+        {
+            return self.assignments.lock().failed(
+                key,
+                self.fetching.rules.backoff,
+                Instant::now(),
+            );
+        }
         let size = data.records.as_ref().map_or(0, |records| records.len() as u64);
-        let high_watermark = data.high_watermark;
+        let PartitionData { high_watermark, log_start_offset, .. } = data;
         let taken = take_data(partition, leader_epoch, data);
+        if only_appends && partition.log().lacks_start(log_start_offset) {
+            let trimmed =
+                Trimmed { partition: Arc::clone(partition), leader_epoch, log_start_offset };
+            self.trimmed.lock().insert(key, trimmed);
+            self.has_trimmed.notify_one();
+        }
+        if let Err(problem) = taken {
+            return self.fail(recipient, &problem);
+        }
         let mut assignments = self.assignments.lock();
-        let Err(problem) = taken else {
-            assignments.succeeded(key);
-            // A replica that has reached the high watermark counts as in sync, and is not
-            // throttled.
-            if partition.replica().is_throttled_as_follower()
-                && partition.log().log_end_offset() < high_watermark
-            {
-                let wait = self.fetching.throttles.follower.count(size);
-                assignments.pause(key, wait, Instant::now());
+        assignments.succeeded(key);
+        if !only_appends {
+            assignments.restart(key);
+        }
+        // A replica that has reached the high watermark counts as in sync, and is not throttled.
+        if partition.replica().is_throttled_as_follower()
+            && partition.log().log_end_offset() < high_watermark
+        {
+            let wait = self.fetching.throttles.follower.count(size);
+            assignments.pause(key, wait, Instant::now());
+        }
+    }
+
+    fn fail(&self, recipient: &Recipient, problem: &Problem) {
+        let Recipient { ref partition, leader_epoch, .. } = *recipient;
+        let key = key_of(partition);
+        let name = partition.topic_partition();
+        let mut assignments = self.assignments.lock();
+        match problem {
+            Problem::BrokenStream => {
+                info!(
+                    partition = %name, leader = %self.leader,
+                    log_end_offset = partition.log().log_end_offset(),
+                    "a response does not continue the log: fetching again from its end"
+                );
             }
-            return;
-        };
-        match &problem {
             Problem::Leader(error) => {
                 debug!(partition = %name, leader = %self.leader, ?error, "cannot be fetched now");
             }
@@ -431,75 +460,6 @@ impl Session {
             None => std::future::pending().await,
         }
     }
-}
-
-enum Problem {
-    /// The leader answered with an error for the partition.
-    Leader(ErrorCode),
-    /// The leader's data could not be applied.
-    Here(FollowError),
-}
-
-impl From<FollowError> for Problem {
-    fn from(error: FollowError) -> Self {
-        Self::Here(error)
-    }
-}
-
-fn take_data(partition: &Partition, leader_epoch: i32, data: PartitionData) -> Result<(), Problem> {
-    match ErrorCode::from_code(data.error_code) {
-        ErrorCode::None => {}
-        ErrorCode::OffsetOutOfRange if data.log_start_offset >= 0 => {
-            // Check the current log end: the records may have arrived since the request was sent.
-            if partition.log().log_end_offset() >= data.log_start_offset {
-                return Err(Problem::Leader(ErrorCode::OffsetOutOfRange));
-            }
-            let start_over =
-                || partition.following(leader_epoch)?.start_over_at(data.log_start_offset);
-            return Ok(tasks::block_in_place(start_over)?);
-        }
-        error @ ErrorCode::OffsetMovedToTieredStorage => {
-            let start =
-                LocalStart::of(&data.unknown_tagged_fields).ok_or(Problem::Leader(error))?;
-            return Ok(tasks::block_in_place(|| {
-                partition.following(leader_epoch)?.start_at_local(&start)
-            })?);
-        }
-        error => return Err(Problem::Leader(error)),
-    }
-    if data.diverging_epoch.epoch >= 0 {
-        let at = &data.diverging_epoch;
-        let diverging = EpochEnd { epoch: at.epoch, end_offset: at.end_offset };
-        tasks::block_in_place(|| partition.following(leader_epoch)?.truncate_diverging(diverging))?;
-        return Ok(());
-    }
-    // Before the high watermark moves, which may start a compaction.
-    let cleaned = cleaned_offset(&data.unknown_tagged_fields);
-    if cleaned > 0 {
-        partition.following(leader_epoch)?.note_cleaned_everywhere(cleaned);
-    }
-    let records = match data.records {
-        Some(Records::Bytes(bytes)) => bytes,
-        _ => Bytes::new(),
-    };
-    let (high_watermark, log_start_offset) = (data.high_watermark, data.log_start_offset);
-    let fetched = Fetched { records, high_watermark, log_start_offset };
-    match partition.following(leader_epoch)?.append_fetched(fetched) {
-        // Another response has brought these records already.
-        Err(FollowError::Append(AppendError::OffsetsOutOfOrder { .. })) => Ok(()),
-        taken => Ok(taken?),
-    }
-}
-
-/// Brings the leader's log start offset to disk. Waits for syncs.
-fn take_start(partition: &Partition, leader_epoch: i32, offset: i64) -> Result<(), FollowError> {
-    let log = partition.log();
-    if offset > log.local().offsets().synced {
-        // Before the role is locked.
-        log.local().flush()?;
-    }
-    partition.following(leader_epoch)?.move_start(offset)?;
-    Ok(log.local().write_start()?)
 }
 
 fn key_of(partition: &Partition) -> Key {

@@ -163,7 +163,18 @@ impl Partition {
         // While there was no session, more replicas may have counted towards the high watermark.
         self.advance();
         let ends = self.log().ends();
-        self.leading()?.leadership().propose(round, ends, self.replica.settings())
+        let proposal = self.leading()?.leadership().propose(round, ends, self.replica.settings());
+        // The wait for a replica that was to join may have ended.
+        self.advance();
+        proposal
+    }
+
+    /// Commits without the replicas that were to join the ISR, and have not caught up in time.
+    pub(crate) fn end_overdue_waits(&self, now_ms: u64) {
+        if let Some(leading) = self.leading() {
+            leading.leadership().end_overdue_waits(now_ms);
+        }
+        self.advance();
     }
 
     /// Applies the outcome of a proposal.
@@ -179,9 +190,9 @@ impl Partition {
         self.watchers().waiters().look_again();
     }
 
-    /// Whether sends to this follower are throttled. Followers in the ISR never are.
+    /// Whether sends to this follower are throttled. Those that commits wait for never are.
     pub(crate) fn is_throttled_for(&self, follower: BrokerId) -> bool {
         self.replica.throttled.0.load(Ordering::Relaxed)
-            && self.leading().is_some_and(|leading| !leading.isr().contains(&follower))
+            && self.leading().is_some_and(|leading| !leading.waits_for(follower))
     }
 }

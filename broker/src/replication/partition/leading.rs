@@ -191,12 +191,32 @@ impl<'a> Leading<'a> {
         if leadership.note_cleaned(broker_id, position.cleaned_offset) {
             log.local().set_cleaned_elsewhere(leadership.cleaned_elsewhere());
         }
-        let should_join = leadership.should_join(broker_id, durability);
+        let should_join = leadership.should_join(broker_id, durability)
+            || leadership.should_await(broker_id, now_ms);
         Ok(Some(FollowerProgress { should_join, has_new_start }))
     }
 
     pub(crate) fn isr(self) -> Vec<BrokerId> {
         self.leadership().isr().to_vec()
+    }
+
+    /// Whether commits wait for this replica.
+    pub(super) fn waits_for(self, replica: BrokerId) -> bool {
+        let leadership = self.leadership();
+        leadership.isr().iter().chain(leadership.awaited()).any(|id| *id == replica)
+    }
+
+    /// Whether commits wait for a replica that is about to join the ISR.
+    pub(crate) fn awaits_replica(self) -> bool {
+        self.leadership().awaited().next().is_some()
+    }
+
+    /// The high watermark for a follower with this leader epoch and log end. `None` if the follower
+    /// may have records that this log lacks: it would consider them committed.
+    pub(crate) fn high_watermark_for(self, leader_epoch: i32, end: LogEnd) -> Option<i64> {
+        let is_prefix = self.state.leader_epoch == leader_epoch
+            && self.replica.has_prefix(end, self.state.is_copy());
+        is_prefix.then(|| self.leadership().high_watermark())
     }
 
     /// Whether enough replicas are in sync to commit records.

@@ -148,6 +148,12 @@ impl Replica {
         }
     }
 
+    /// Whether a commit of the records before this offset waits for this replica's disk.
+    pub(crate) fn awaits_flush(&self, offset: i64) -> bool {
+        let ends = self.log.ends();
+        ends.flushed_offset < offset.min(ends.log_end_offset) && self.needs_disk()
+    }
+
     /// Whether a follower on a stalled disk still takes records: nobody waits for its syncs.
     pub(crate) fn follows_in_memory(&self) -> bool {
         !self.needs_disk() && !self.log.local().dir().health().are_writes_stuck()

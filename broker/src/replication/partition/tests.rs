@@ -26,8 +26,14 @@ fn cut_off(
     let partition = leased(folder, Arc::new(|_| false));
     partition.apply(&led_for_two(), Some(BrokerEpoch(0))).unwrap();
     let session = FollowerSession::new(FOLLOWER, 7);
-    let position =
-        Position { current_leader_epoch, fetch_offset: 0, last_fetched_epoch: -1, max_bytes: 9 };
+    let position = Position {
+        current_leader_epoch,
+        fetch_offset: 0,
+        last_fetched_epoch: -1,
+        max_bytes: 9,
+        stored_offset: 0,
+        stream: None,
+    };
     let listed = ((partition.topic_id(), 0), position, Ok(Arc::clone(&partition)));
     session.begin(0, vec![listed], &[]).unwrap();
     (partition, session)

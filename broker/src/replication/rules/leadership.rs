@@ -15,7 +15,7 @@
 //!   (KIP-320).
 //! - **A replica joins** only when its end offset has reached the high watermark *and* the start of
 //!   the leader epoch, and only if its broker still has the broker epoch with which it fetched
-//!   (KIP-903).
+//!   (KIP-903). [`joining`] lets a distant replica get there.
 //! - **Eligible replicas have all committed records** (KIP-966). While the record lists eligible
 //!   replicas outside the ISR, the high watermark does not advance, however many replicas are in
 //!   sync: the record has to be changed first.
@@ -29,6 +29,7 @@
 //! [`succession`] explains how a leader knows that it still leads while the coordinators cannot be
 //! reached.
 
+pub(crate) mod joining;
 pub mod succession;
 
 use std::collections::BTreeMap;
@@ -98,6 +99,10 @@ struct Follower {
     /// The time of an earlier fetch, and the leader's end offset then. It stays until the follower
     /// reaches that offset, which may take several fetches if its disk is busy.
     target: Option<(u64, i64)>,
+    /// The time of the last target that the follower has reached.
+    caught_up_at_ms: Option<u64>,
+    /// See [`joining`].
+    awaited_until_ms: Option<u64>,
     /// How far the follower's log is compacted.
     cleaned_offset: i64,
     /// The follower was to leave the ISR and has not fetched since. Its earlier position does not
@@ -112,6 +117,8 @@ impl Follower {
         ends: Ends::UNKNOWN,
         behind_since_ms: None,
         target: None,
+        caught_up_at_ms: None,
+        awaited_until_ms: None,
         cleaned_offset: 0,
         has_left: false,
     };
@@ -330,7 +337,8 @@ impl Leadership {
         let mut since_ms = follower.behind_since_ms.unwrap_or(now_ms);
         if follower.target.is_none_or(|(_, end_then)| end >= end_then.min(leader_end_offset)) {
             // It has everything that the leader had at that time.
-            since_ms = follower.target.map_or(since_ms, |(at_ms, _)| since_ms.max(at_ms));
+            follower.caught_up_at_ms = follower.target.map(|(at_ms, _)| at_ms);
+            since_ms = since_ms.max(follower.caught_up_at_ms.unwrap_or(0));
             follower.target = Some((now_ms, leader_end_offset));
         }
         follower.behind_since_ms = (end < leader_end_offset).then_some(since_ms);
@@ -365,7 +373,8 @@ impl Leadership {
             // the record, and a replica that joined with it may be the new leader.
             Change::Overtaken => return None,
         };
-        let counted: Vec<BrokerId> = self.record.isr.iter().chain(pending).copied().collect();
+        let members = self.record.isr.iter().chain(pending);
+        let counted: Vec<BrokerId> = members.chain(self.awaited()).copied().collect();
         self.advance_over(own, settings, &counted)
     }
 
@@ -396,7 +405,7 @@ impl Leadership {
     }
 
     /// Whether a follower has reported this log end, and was not removed from the ISR since.
-    pub(crate) fn has_position(&self, broker_id: BrokerId, log_end_offset: i64) -> bool {
+    pub fn has_position(&self, broker_id: BrokerId, log_end_offset: i64) -> bool {
         let counts = |it: &Follower| !it.has_left && it.ends.log_end_offset == log_end_offset;
         self.followers.get(&broker_id).is_some_and(counts)
     }
@@ -420,6 +429,7 @@ impl Leadership {
         own: Ends,
         settings: PartitionSettings,
     ) -> Option<Proposal> {
+        self.update_awaited(round);
         if !matches!(self.change, Change::None) || !self.record.isr.contains(&self.broker_id) {
             return None;
         }
@@ -456,6 +466,7 @@ impl Leadership {
             // zero.
             if let Some(follower) = self.followers.get_mut(id) {
                 follower.behind_since_ms = None;
+                follower.awaited_until_ms = None;
             }
         }
         for id in &leaving {

@@ -39,8 +39,14 @@ fn error(session: &FollowerSession) -> Option<ErrorCode> {
     session.next_due().unwrap().2.err()
 }
 
-const EMPTY: Position =
-    Position { current_leader_epoch: 0, fetch_offset: 0, last_fetched_epoch: -1, max_bytes: 9 };
+const EMPTY: Position = Position {
+    current_leader_epoch: 0,
+    fetch_offset: 0,
+    last_fetched_epoch: -1,
+    max_bytes: 9,
+    stored_offset: 0,
+    stream: None,
+};
 
 #[test]
 fn a_follower_that_is_removed_in_the_middle_of_its_fetch_is_asked_again() {

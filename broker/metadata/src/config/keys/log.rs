@@ -132,11 +132,11 @@ config_keys! {
     Int "replica.fetch.backoff.ms" = "1000", AtLeast(0), ReadOnly, Works:
         "Time a follower waits after a failed fetch.";
     Int "replica.fetch.max.bytes" = "1048576", AtLeast(0), ReadOnly, Works:
-        "Bytes that a follower asks for from each partition.";
+        "Bytes of each partition in one fetch. A follower has 2 to 16 fetches under way.";
     Int "replica.fetch.min.bytes" = "1", Any, ReadOnly, Works:
         "Bytes for which a follower's fetch waits.";
     Int "replica.fetch.response.max.bytes" = "10485760", AtLeast(0), ReadOnly, Works:
-        "Bytes that a follower asks for in one fetch.";
+        "Bytes that a follower asks for in one fetch. Twice as many may be on their way.";
     Int "replica.fetch.wait.max.ms" = "500", Any, ReadOnly, Works:
         "Longest wait of a follower's fetch.";
     Long "replica.high.watermark.checkpoint.interval.ms" = "5000", Any, ReadOnly, CHECKPOINTS:

@@ -336,3 +336,44 @@ fn who_joins_far_behind_the_end_is_given_the_whole_time_to_catch_up() {
     assert_eq!(propose(&mut leadership, 500, 60_001), None, "it has just joined");
     assert!(propose(&mut leadership, 500, 60_002 + LAG_MS).is_some());
 }
+
+/// A record arrives each millisecond. Member 2 has it at once, and replica 3 after `lag_ms`.
+/// Returns the leadership after three seconds, or as soon as it waits for replica 3.
+fn trailed(lag_ms: i64) -> (Leadership, i64) {
+    let mut leadership = led_by_one(&[1, 2]);
+    for end in 1000..4000_i64 {
+        let now_ms = end.unsigned_abs();
+        fetch(&mut leadership, 2, end, end, now_ms);
+        assert_eq!(leadership.advance(ends(end), settings(2)), Some(end));
+        fetch(&mut leadership, 3, end - lag_ms, end, now_ms);
+        let should_await = leadership.should_await(BrokerId(3), now_ms);
+        assert_eq!(propose(&mut leadership, end, now_ms), None);
+        if should_await {
+            return (leadership, end);
+        }
+    }
+    (leadership, 4000)
+}
+
+#[test]
+fn a_replica_that_is_farther_away_than_the_members_joins_under_a_steady_load() {
+    let (mut leadership, committed) = trailed(20);
+    let end = committed + 20;
+    fetch(&mut leadership, 2, end, end, end.unsigned_abs());
+    assert_eq!(leadership.advance(ends(end), settings(2)), None);
+    fetch(&mut leadership, 3, committed, end, end.unsigned_abs());
+    let proposal = propose(&mut leadership, end, end.unsigned_abs()).unwrap();
+    assert_eq!(proposal.state.isr, ids(&[1, 2, 3]));
+}
+
+#[test]
+fn commits_do_not_wait_for_a_replica_that_lags_or_has_stopped() {
+    assert_eq!(trailed(400).0.awaited().count(), 0);
+    let (mut leadership, committed) = trailed(20);
+    let now_ms = committed.unsigned_abs() + joining::AWAITED_MAX_MS;
+    for end in [committed + 1, committed + 2] {
+        fetch(&mut leadership, 2, end, end, now_ms);
+        assert_eq!(propose(&mut leadership, end, now_ms), None);
+        assert_eq!(leadership.advance(ends(end), settings(2)), Some(end));
+    }
+}

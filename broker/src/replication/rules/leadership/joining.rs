@@ -1,0 +1,56 @@
+//! Lets a replica join the ISR although it is farther away than the members.
+//!
+//! A replica joins once it has reached the high watermark. Under a steady load, one whose reports
+//! take a little longer than the members' never would. So if it keeps up with the leader, the high
+//! watermark waits for it briefly, as it will once the replica is a member.
+
+use ottla_common::types::BrokerId;
+
+use super::{Follower, IsrRound, Leadership};
+
+/// A replica keeps up if it has everything that the leader had this long ago.
+const LAG_MAX_MS: u64 = 250;
+
+/// How long the high watermark waits for a replica outside the ISR.
+pub(crate) const AWAITED_MAX_MS: u64 = LAG_MAX_MS + 50;
+
+impl Follower {
+    fn keeps_up(&self, now_ms: u64) -> bool {
+        !self.has_left && self.caught_up_at_ms.is_some_and(|at_ms| now_ms <= at_ms + LAG_MAX_MS)
+    }
+}
+
+impl Leadership {
+    /// Whether the next [`Leadership::propose`] may begin to wait for this replica.
+    pub(crate) fn should_await(&self, broker_id: BrokerId, now_ms: u64) -> bool {
+        let is_ready =
+            |known: &Follower| known.awaited_until_ms.is_none() && known.keeps_up(now_ms);
+        !self.record.isr.contains(&broker_id)
+            && self.followers.get(&broker_id).is_some_and(is_ready)
+    }
+
+    /// The replicas that the high watermark waits for so that they can join.
+    pub(crate) fn awaited(&self) -> impl Iterator<Item = &BrokerId> {
+        let followers = self.followers.iter();
+        followers.filter(|(_, known)| known.awaited_until_ms.is_some()).map(|(id, _)| id)
+    }
+
+    /// Call it regularly while a replica is awaited.
+    pub(crate) fn end_overdue_waits(&mut self, now_ms: u64) {
+        for follower in self.followers.values_mut() {
+            follower.awaited_until_ms.take_if(|until_ms| *until_ms <= now_ms);
+        }
+    }
+
+    pub(super) fn update_awaited(&mut self, round: &IsrRound<'_>) {
+        let now_ms = round.now_ms;
+        for (id, follower) in &mut self.followers {
+            let may_join = !self.record.isr.contains(id)
+                && !follower.has_left
+                && (round.is_welcome)(*id, follower.broker_epoch);
+            let begun = follower.keeps_up(now_ms).then_some(now_ms + AWAITED_MAX_MS);
+            follower.awaited_until_ms = follower.awaited_until_ms.or(begun).filter(|_| may_join);
+        }
+        self.end_overdue_waits(now_ms);
+    }
+}
