@@ -6,5 +6,6 @@ mod catching_up;
 mod good_copies;
 mod lost_coordinators;
 mod panics;
+mod pipeline;
 mod resignation;
 mod tombstones;

@@ -89,11 +89,13 @@ pub enum ReplicationBug {
     /// Brokers report a disk only when it is stalled, so the first to do so seems to be the only
     /// one.
     NoSlowReports,
+    /// A follower appends a response without checking that it continues its log.
+    NoContinuityCheck,
 }
 
 impl ReplicationBug {
     /// Each with its label.
-    const ALL: [(&str, Self); 19] = [
+    const ALL: [(&str, Self); 20] = [
         ("S1", Self::IgnoreMinIsr),
         ("S2", Self::TruncateToHighWatermark),
         ("S3", Self::TruncateOnce),
@@ -113,6 +115,7 @@ impl ReplicationBug {
         ("own", Self::RegistrationIsProof),
         ("own", Self::IgnoreDisks),
         ("own", Self::NoSlowReports),
+        ("own", Self::NoContinuityCheck),
     ];
 }
 

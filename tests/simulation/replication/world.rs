@@ -7,7 +7,7 @@
 //! ([`divergence`](ottla_broker::replication::rules::divergence)). Simulated are the logs, which
 //! lose unflushed records, the messages, which may be late or lost, the tree with its versions and
 //! registrations, and what [`Partition`](ottla_broker::replication::partition) does around the
-//! product's code.
+//! product's code. [`fetching`] and [`serving`] run the rules of the pipeline.
 //!
 //! An image is a broker's copy of the tree, which may lag. A broker's lease is the time until which
 //! its session is certainly alive. A broker epoch is the zxid of the broker's registration.
@@ -17,9 +17,11 @@ mod coordinator;
 mod disks;
 mod ending;
 mod faults;
+mod fetching;
 mod invariants;
 mod mirror;
 mod proof;
+mod serving;
 mod slowness;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -44,8 +46,10 @@ use ottla_storage::formats::leader_epochs::{EpochEnd, LeaderEpochs};
 use crate::{ReplicationBug, Simulation};
 use disks::Disk;
 use faults::FaultRates;
+use fetching::{FetchRequest, FetchResponse, Link};
 pub(crate) use mirror::MirrorWorld;
 use mirror::{Copier, MirrorEvent, MirrorRun};
+use serving::Session;
 
 /// Durations, in milliseconds.
 const TICK: u64 = 10;
@@ -64,6 +68,9 @@ const BURST: u64 = 2 * LAG;
 
 /// Records in one fetch response.
 const BATCH: usize = 4;
+
+/// The value at an offset that a log has skipped. No record has it.
+const GAP: u64 = 0;
 
 /// A violated invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -178,16 +185,12 @@ struct Broker {
     lease_until: u64,
     /// Unacknowledged records: end offset, epoch and value.
     waiting: Vec<(i64, i32, u64)>,
-    /// The fetch in flight: its number and when it was sent.
-    fetch: Option<(u64, u64)>,
-    next_fetch: u64,
-    /// The leader that answered last, and when it sent the answer.
-    last_answer: Option<(BrokerId, u64)>,
+    link: Option<Link>,
+    /// By the place of the follower.
+    sessions: BTreeMap<usize, Session>,
     /// As a leader: for each follower the epoch of its last fetch and the last time when it was
     /// certainly following.
     proofs: BTreeMap<BrokerId, (i32, u64)>,
-    /// As a follower: the leader epoch and the position that its leader last got, and when.
-    reported: Option<(i32, Ends, u64)>,
     flushing: bool,
     proposing: bool,
     /// As the controller: its epoch and the zxid of its election.
@@ -224,18 +227,12 @@ enum Event {
     },
     Fetch {
         from: usize,
-        process: u64,
         to: BrokerId,
-        number: u64,
         request: FetchRequest,
     },
     Fetched {
         to: usize,
-        process: u64,
-        number: u64,
-        epoch: i32,
-        answer: Answer,
-        sent: u64,
+        response: FetchResponse,
     },
     /// A follower tells its old leader about a newer leader epoch.
     Left {
@@ -285,30 +282,12 @@ enum Event {
     Mirror(MirrorEvent),
 }
 
-#[derive(Clone, Copy, Debug)]
-struct FetchRequest {
-    broker_epoch: BrokerEpoch,
-    epoch: i32,
-    ends: Ends,
-    last_epoch: i32,
-    /// When the leader sent the previous response that the follower received.
-    had_answer_of: Option<u64>,
-}
-
 /// The start of a leader epoch: who leads, since when, and from which offset.
 #[derive(Clone, Copy, Debug)]
 struct EpochStart {
     leader: BrokerId,
     at: u64,
     from: i64,
-}
-
-#[derive(Clone, Debug)]
-enum Answer {
-    Error,
-    Diverging(EpochEnd),
-    /// The first offset, the records, and the leader's high watermark.
-    Records(i64, Vec<Record>, usize),
 }
 
 /// The coordinator's tree.
@@ -342,6 +321,10 @@ pub(crate) struct ReplicationWorld {
     bug: Option<ReplicationBug>,
     /// The source and the operator, with `--mirrors`.
     mirror: Option<MirrorRun>,
+    /// It does not know the pipeline. In most runs no broker has this ID.
+    older_broker: BrokerId,
+    /// What each message between a leader and a follower takes in addition.
+    distance: u64,
     /// Nothing fails in this run.
     is_calm: bool,
     faults_until: u64,
@@ -392,11 +375,10 @@ impl Simulation for ReplicationWorld {
             broker_epoch: None,
             lease_until: 0,
             waiting: Vec::new(),
-            fetch: None,
-            next_fetch: 0,
-            last_answer: None,
+            link: None,
+            sessions: BTreeMap::new(),
             proofs: BTreeMap::new(),
-            reported: None,
+
             flushing: false,
             proposing: false,
             controls: None,
@@ -428,6 +410,8 @@ impl Simulation for ReplicationWorld {
             settings,
             bug,
             mirror: None,
+            older_broker: BrokerId(rng.i32(1..=16)),
+            distance: [0, 0, 1, 4][rng.usize(..4)],
             is_calm: seed.is_multiple_of(CALM_SEEDS),
             faults_until,
             writes_until: faults_until + 1_500,
@@ -509,18 +493,31 @@ impl ReplicationWorld {
 
     /// Sends a message, which may be late. Returns false if it is lost.
     fn send(&mut self, from: i32, to: i32, event: Event) -> bool {
-        let is_lossy = self.now < self.faults_until;
-        let is_lost = is_lossy && self.rng.u8(..) < self.rates.lost_messages;
-        if is_lost || self.is_cut(from, to) {
-            return false;
-        }
-        let delay = if is_lossy && self.rng.u8(..) < self.rates.late_messages {
-            self.rng.u64(20..200)
-        } else {
-            self.rng.u64(1..6)
-        };
+        let Some(delay) = self.delay(from, to, self.now < self.faults_until) else { return false };
         self.after(delay, event);
         true
+    }
+
+    /// Sends a message over a connection, on which the one before it arrives at `arrives_at`.
+    /// Trouble is rarer than in [`Self::send`], since it also hits the messages that follow.
+    fn send_in_order(&mut self, from: BrokerId, to: BrokerId, arrives_at: &mut u64, event: Event) {
+        let is_lossy = self.now < self.faults_until && self.rng.u8(..4) == 0;
+        if let Some(delay) = self.delay(from.0, to.0, is_lossy) {
+            // Without a pipeline, a distant replica could not catch up before the run ends.
+            let distance = if [from, to].contains(&self.older_broker) { 0 } else { self.distance };
+            *arrives_at = (self.now + distance + delay).max(*arrives_at);
+            self.after(*arrives_at - self.now, event);
+        }
+    }
+
+    /// How long a message takes; `None` if it is lost.
+    fn delay(&mut self, from: i32, to: i32, is_lossy: bool) -> Option<u64> {
+        let is_lost = is_lossy && self.rng.u8(..) < self.rates.lost_messages;
+        if is_lost || self.is_cut(from, to) {
+            return None;
+        }
+        let is_late = is_lossy && self.rng.u8(..) < self.rates.late_messages;
+        Some(self.rng.u64(if is_late { 20..200 } else { 1..6 }))
     }
 
     /// How long the broker that would handle this event stays suspended.
@@ -573,12 +570,8 @@ impl ReplicationWorld {
                     self.apply(to, image)?;
                 }
             }
-            Event::Fetch { from, process, to, number, request } => {
-                self.serve(from, process, to, number, request)?;
-            }
-            Event::Fetched { to, process, number, epoch, answer, sent } => {
-                self.fetched(to, process, number, epoch, answer, sent)?;
-            }
+            Event::Fetch { from, to, request } => self.serve(from, to, request)?,
+            Event::Fetched { to, response } => self.fetched(to, response)?,
             Event::Left { from, to, successor } => self.left(from, to, successor),
             Event::Flushed { at, process, end, cuts } => self.flushed(at, process, end, cuts)?,
             Event::Propose { from, process, broker_epoch, proposal, heard } => {

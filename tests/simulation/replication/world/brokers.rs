@@ -1,4 +1,4 @@
-//! The simulated brokers: start, lead, append, flush, commit and fetch. The event loop in
+//! The simulated brokers: start, lead, append, flush and commit. The event loop in
 //! `world.rs` calls these methods.
 //!
 //! `at` is the index of a broker, and -1 in `send` is the coordinator. An image is a broker's copy
@@ -40,9 +40,9 @@ impl ReplicationWorld {
         broker.image = Arc::default();
         (broker.broker_epoch, broker.lease_until) = (None, 0);
         broker.waiting.clear();
-        (broker.fetch, broker.flushing, broker.proposing) = (None, false, false);
+        (broker.link, broker.flushing, broker.proposing) = (None, false, false);
         broker.disk.restart();
-        broker.last_answer = None;
+        broker.sessions.clear();
         broker.proofs.clear();
         broker.controls = None;
         broker.copier = Copier::default();
@@ -89,6 +89,7 @@ impl ReplicationWorld {
         self.fetch(at);
         self.produce(at);
         self.copy(at);
+        self.answer_all(at);
         self.check_leadership_status(at)?;
         // A broker checks its ISRs in rounds, so a follower's report often comes first.
         if !self.is_calm || self.rng.u8(..4) == 0 {
@@ -165,8 +166,8 @@ impl ReplicationWorld {
                 broker.waiting.clear();
                 broker.follow_as_mirror(was_other);
                 broker.role = Role::Follower { epoch: state.leader_epoch, leader };
-                if was_other {
-                    broker.fetch = None;
+                if was_other && let Some(link) = &mut broker.link {
+                    link.intake.close();
                 }
                 if truncates && was_other {
                     let high_watermark = broker.log.high_watermark as i64;
@@ -259,6 +260,7 @@ impl ReplicationWorld {
         if broker.log.cuts == cuts {
             broker.log.flushed = broker.log.flushed.max(end);
         }
+        self.fetch(at);
         self.advance(at)
     }
 
@@ -306,177 +308,6 @@ impl ReplicationWorld {
                 return Err(BrokenInvariant { invariant: "min.insync.replicas", what });
             }
             self.acknowledged.insert(end - 1, value);
-        }
-        Ok(())
-    }
-
-    pub(super) fn fetch(&mut self, at: usize) {
-        let now = self.now;
-        let counted = self.counted(&self.brokers[at].log);
-        let broker = &mut self.brokers[at];
-        let Role::Follower { epoch, leader: Some(leader) } = broker.role else { return };
-        let Some(broker_epoch) = broker.broker_epoch else { return };
-        if broker.fetch.is_some_and(|(_, sent)| sent + RETRY > now) {
-            return;
-        }
-        broker.next_fetch += 1;
-        let number = broker.next_fetch;
-        broker.fetch = Some((number, now));
-        let answer = broker.last_answer.filter(|(from, _)| *from == leader);
-        let request = FetchRequest {
-            broker_epoch,
-            epoch,
-            ends: counted,
-            last_epoch: broker.log.last_epoch(),
-            had_answer_of: answer.map(|(_, sent)| sent),
-        };
-        let (id, process) = (broker.id, broker.process);
-        let event = Event::Fetch { from: at, process, to: leader, number, request };
-        self.send(id.0, leader.0, event);
-    }
-
-    /// Broker `to` handles a follower's fetch.
-    pub(super) fn serve(
-        &mut self,
-        from: usize,
-        process: u64,
-        to: BrokerId,
-        number: u64,
-        request: FetchRequest,
-    ) -> Result<(), BrokenInvariant> {
-        let at = self.brokers.iter().position(|broker| broker.id == to).unwrap_or(0);
-        if !self.brokers[at].runs {
-            return Ok(());
-        }
-        // Without a session, fetches are the leader's only evidence that it still leads.
-        self.note_proof(at, self.brokers[from].id, &request);
-        let (now, follower) = (self.now, self.brokers[from].id);
-        let any_epoch = self.has_bug(ReplicationBug::CountOlderEpoch);
-        let durability = self.settings.durability;
-        // A fetch session reports only changes. Where messages get lost, every fetch reports: that
-        // stands for the new sessions after errors.
-        let reported = self.brokers[from].reported.filter(|_| self.is_calm);
-        let is_news =
-            reported.is_none_or(|(epoch, ends, _)| (epoch, ends) != (request.epoch, request.ends));
-        let last_report_ms = reported.filter(|_| self.has_bug(ReplicationBug::IdleTimeIsLag));
-        let shared_end = self.brokers[at].end_for_follower(request.last_epoch, self.mirror_bug());
-        let broker = &mut self.brokers[at];
-        let Role::Leader { leadership, .. } = &mut broker.role else { return Ok(()) };
-        let is_same =
-            leadership.leader_epoch() == request.epoch && leadership.successor().is_none();
-        let log = &broker.log;
-        let end = LogEnd { offset: request.ends.log_end_offset, epoch: request.last_epoch };
-        let is_prefix = is_prefix(end, log.end(), |_| shared_end);
-        let fetch = FollowerFetch {
-            broker_id: follower,
-            broker_epoch: request.broker_epoch,
-            log_start_offset: 0,
-            ends: request.ends,
-            now_ms: last_report_ms.map_or(now, |(_, _, at)| at),
-        };
-        let mut answer = Answer::Error;
-        // The follower's offsets count only if its log is a prefix of the leader's.
-        let counts = is_news && ((is_same && is_prefix) || any_epoch);
-        if counts {
-            let _ = leadership.fetched(fetch, broker.log.end(), durability);
-        }
-        if is_same {
-            answer = if let Some(diverging) = divergence(end, |_| shared_end) {
-                Answer::Diverging(diverging)
-            } else {
-                let start = usize::try_from(request.ends.log_end_offset).unwrap_or(0);
-                let records = broker.log.records.iter().skip(start).take(BATCH).copied();
-                let records = records.collect();
-                Answer::Records(request.ends.log_end_offset, records, broker.log.high_watermark)
-            };
-        }
-        if counts {
-            self.brokers[from].reported = Some((request.epoch, request.ends, now));
-        }
-        self.advance(at)?;
-        let epoch = request.epoch;
-        let event = Event::Fetched { to: from, process, number, epoch, answer, sent: now };
-        self.send(to.0, follower.0, event);
-        Ok(())
-    }
-
-    /// A follower handles the response to a fetch. `sent` is when the leader sent it.
-    pub(super) fn fetched(
-        &mut self,
-        at: usize,
-        process: u64,
-        number: u64,
-        request_epoch: i32,
-        answer: Answer,
-        sent: u64,
-    ) -> Result<(), BrokenInvariant> {
-        let broker = &mut self.brokers[at];
-        if broker.process == process
-            && let Role::Follower { leader: Some(leader), epoch } = broker.role
-            && epoch == request_epoch
-        {
-            broker.last_answer = Some((leader, sent));
-        }
-        if broker.process != process || broker.fetch.map(|(number, _)| number) != Some(number) {
-            return Ok(());
-        }
-        broker.fetch = None;
-        let Role::Follower { epoch, .. } = broker.role else { return Ok(()) };
-        if !broker.runs || epoch != request_epoch {
-            return Ok(());
-        }
-        match answer {
-            Answer::Error => {}
-            Answer::Diverging(diverging) => {
-                self.cut(at, request_epoch, diverging)?;
-                // Two fetches may be in flight and get the same answer.
-                if self.rng.u8(..) < 60 {
-                    self.cut(at, request_epoch, diverging)?;
-                }
-            }
-            Answer::Records(from, records, high_watermark) => {
-                for (offset, record) in (from..).zip(records) {
-                    if offset == broker.log.end() && record.epoch <= epoch {
-                        broker.log.append(record);
-                    }
-                }
-                let known = high_watermark.min(broker.log.records.len());
-                broker.log.high_watermark = broker.log.high_watermark.max(known);
-            }
-        }
-        self.flush(at);
-        self.fetch(at);
-        Ok(())
-    }
-
-    /// A follower truncates its log where it diverges from the leader's.
-    fn cut(
-        &mut self,
-        at: usize,
-        request_epoch: i32,
-        diverging: EpochEnd,
-    ) -> Result<(), BrokenInvariant> {
-        let cuts_once = self.has_bug(ReplicationBug::TruncateOnce);
-        let log = &mut self.brokers[at].log;
-        let high_watermark = log.high_watermark as i64;
-        let offset = match cut_offset(diverging, |epoch| log.end_of(epoch)) {
-            _ if cuts_once => diverging.end_offset.max(high_watermark),
-            Some(offset) => offset,
-            None => return Ok(()),
-        };
-        let is_lossy = offset < high_watermark && !self.may_cut_committed(at, offset);
-        let log = &mut self.brokers[at].log;
-        log.truncate(offset);
-        if cuts_once {
-            log.epochs.assign(request_epoch, offset);
-        }
-        if is_lossy {
-            let what =
-                format!("{} truncates to {offset}, below {high_watermark}", self.brokers[at].id);
-            return Err(BrokenInvariant {
-                invariant: "no truncation below the high watermark",
-                what,
-            });
         }
         Ok(())
     }

@@ -14,9 +14,10 @@ pub(super) enum Fault {
     LostMajority,
     StaleMetadata,
     StalledDisk,
+    ResetPipelines,
 }
 
-const FAULTS: [Fault; 10] = [
+const FAULTS: [Fault; 11] = [
     Fault::Crash,
     Fault::PowerCut,
     Fault::PowerCutOfAll,
@@ -27,6 +28,7 @@ const FAULTS: [Fault; 10] = [
     Fault::LostMajority,
     Fault::StaleMetadata,
     Fault::StalledDisk,
+    Fault::ResetPipelines,
 ];
 
 /// The faults of a run and their rates. Each seed omits many kinds of faults, since some bugs show
@@ -42,6 +44,8 @@ pub(super) struct FaultRates {
     hits_on_leader: u8,
     pub(super) lost_messages: u8,
     pub(super) late_messages: u8,
+    /// Responses whose part for the partition is lost, repeated or late.
+    pub(super) garbled_parts: u8,
     /// Lost replies to ISR changes that were written.
     pub(super) lost_replies: u8,
     /// Followers that cannot tell their old leader that they leave it.
@@ -53,7 +57,7 @@ pub(super) struct FaultRates {
 impl FaultRates {
     pub(super) fn silence(&mut self) {
         (self.lost_messages, self.late_messages, self.lost_replies) = (0, 0, 0);
-        (self.silent_leaves, self.wiped_joiners) = (0, 0);
+        (self.silent_leaves, self.wiped_joiners, self.garbled_parts) = (0, 0, 0);
     }
 
     pub(super) fn draw(rng: &mut fastrand::Rng) -> Self {
@@ -74,6 +78,7 @@ impl FaultRates {
             hits_on_leader: one_of([0, 60, 180]),
             lost_messages: one_of([0, 8, 30]),
             late_messages: one_of([5, 20, 80]),
+            garbled_parts: one_of([0, 5, 40]),
             lost_replies: one_of([0, 60, 160]),
             silent_leaves: one_of([30, 160, 255]),
             wiped_joiners: one_of([0, 10, 100]),
@@ -114,11 +119,23 @@ impl ReplicationWorld {
             Fault::Partition => self.split(at),
             Fault::LostMajority => self.lose_majority(),
             Fault::StaleMetadata => self.delay_metadata(at),
+            Fault::ResetPipelines => self.reset_pipelines(),
             Fault::StalledDisk => {
                 let until = self.now + self.rng.u64(100..5 * STALL);
                 self.stall_disk(at, until.min(self.faults_until));
             }
         }
+    }
+
+    /// Each follower loses its connection, or takes the partition out of it for a while.
+    fn reset_pipelines(&mut self) {
+        for broker in &mut self.brokers {
+            match &mut broker.link {
+                Some(link) if self.rng.bool() => link.pause(self.now + self.rng.u64(..5 * TICK)),
+                link => *link = None,
+            }
+        }
+        self.trace(|| "the pipelines are reset".to_owned());
     }
 
     /// Suspends a broker. Messages wait in its sockets. The coordinators may have closed their

@@ -49,11 +49,17 @@ impl ReplicationWorld {
 
     /// Records a fetch: the follower was still following when the leader sent the response before
     /// it.
-    pub(super) fn note_proof(&mut self, at: usize, follower: BrokerId, request: &FetchRequest) {
+    pub(super) fn note_proof(
+        &mut self,
+        at: usize,
+        follower: BrokerId,
+        epoch: i32,
+        had_answer_of: Option<u64>,
+    ) {
         let arrives = self.has_bug(ReplicationBug::ArrivalIsProof).then_some(self.now);
-        let Some(followed_at) = arrives.or(request.had_answer_of) else { return };
-        let proof = self.brokers[at].proofs.entry(follower).or_insert((request.epoch, followed_at));
-        *proof = (request.epoch, proof.1.max(followed_at));
+        let Some(followed_at) = arrives.or(had_answer_of) else { return };
+        let proof = self.brokers[at].proofs.entry(follower).or_insert((epoch, followed_at));
+        *proof = (epoch, proof.1.max(followed_at));
     }
 
     /// A follower that sees a new leader epoch tells its old leader that it leaves.
