@@ -8,7 +8,9 @@ rolls     The capped disk at 40 MB/s, while 100 logs roll together every 2.6 s.
 lasting   The capped disk at 40 MB/s for ten minutes, with retention, compaction and a reader. One round.
 segments  The CPU time of writing 2,000 and 20,000 segments of one partition.
 replicas  The highest rate and the CPU time of one broker, of three with one replica, and of three with three replicas.
-distance  One partition with a round trip of 20 ms between its brokers: the latency at 5 MB/s, and the highest rate.
+distance  One partition with a round trip of 20 and of 2 ms between its brokers: the latency at 5 MB/s, and the highest rate.
+catch-up  A new replica of 300 MB, over a link of 20 ms and 60 MB/s: alone, and beside a light writer.
+kafka     The latency of 200 records a second at 50 ms, with Ottla and with Apache Kafka. Needs Java.
 
 The load is `ottla bench produce` with acks=all, records of 1 kB and batches of 16 KiB. The bare loop appends the same bytes to
 one file of the same file system, and syncs it. Several builds take turns in each round.
@@ -27,13 +29,11 @@ from collections.abc import Callable, Iterator
 
 from confluent_kafka import Producer
 from figures import spread
-from production_cluster import ROUND_TRIP_MS, TOPIC, cluster, produce
+from production_cluster import TOPIC, Figures, cluster, produce
 from production_disks import MKFS, CappedDisk, Disk, SpinningDisk, in_background, modelled_image, new_file_system
+from production_distance import beside_kafka, catch_up, distance
 from steady_jobs import Everything, segments
 from steady_load import measure, measure_disk, processor_ticks, refuse_memory, stolen_since
-
-# The name of each figure that one build has in one round, and its value.
-Figures = Iterator[tuple[str, float]]
 
 STEADY_MB = 40
 LASTING_S = 600
@@ -132,14 +132,6 @@ def replicas(ottla: str) -> Figures:
         yield f"{case}: bytes written for each one stored", result["written"] / copies
 
 
-def distance(ottla: str) -> Figures:
-    with cluster(ottla, 3, is_distant=True) as target:
-        target.create(TOPIC, 1)
-        produce(target, 1)
-        yield "p50 at 5 MB/s, in round trips", produce(target, 5, "--rate", 5000, "--in-flight", 64)["p50_ms"] / ROUND_TRIP_MS
-        yield "MB/s", produce(target, 4, "--batch-size", "512KiB", "--connections", 8)["mb"]
-
-
 PARTS: dict[str, Callable[[str], Figures]] = {
     "capped": capped,
     "spinning": spinning,
@@ -148,6 +140,8 @@ PARTS: dict[str, Callable[[str], Figures]] = {
     "segments": many_segments,
     "replicas": replicas,
     "distance": distance,
+    "catch-up": catch_up,
+    "kafka": beside_kafka,
 }
 
 

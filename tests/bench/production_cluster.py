@@ -4,19 +4,30 @@ import argparse
 import asyncio
 import contextlib
 import json
+import math
 import os
 import tempfile
 from collections.abc import Iterator, Sequence
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from production_disks import in_background, run
 from servers.local import Servers
 from servers.ports import free_ports
+from servers.process import until
 from steady_target import Target
 
-ROUND_TRIP_MS = 20
 TOPIC = "load"
+
+# The name of each figure that one build has in one round, and its value.
+Figures = Iterator[tuple[str, float]]
+
+
+class Link(NamedTuple):
+    """Between any two brokers. The bandwidth is that of each connection and direction."""
+
+    round_trip_ms: int
+    megabytes: float = math.inf
 
 
 def written_bytes(folder: str) -> int:
@@ -38,15 +49,16 @@ def produce(target: Target, seconds: int, *flags: object) -> dict[str, float]:
     }
 
 
-def relay(targets: dict[int, int]) -> None:
+def relay(targets: dict[int, int], link: Link) -> None:
     """Passes connections on to other ports, with half of the round trip in each direction."""
 
     async def carry(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        later, delay_s = asyncio.get_running_loop().call_later, ROUND_TRIP_MS / 2000
+        loop, delay_s, free_at = asyncio.get_running_loop(), link.round_trip_ms / 2000, 0.0
         with contextlib.suppress(OSError):
             while piece := await reader.read(1 << 20):
-                later(delay_s, writer.write, piece)
-        later(delay_s, writer.close)
+                free_at = max(free_at, loop.time()) + len(piece) / link.megabytes / 1e6
+                loop.call_at(free_at + delay_s, writer.write, piece)
+        loop.call_at(max(free_at, loop.time()) + 2 * delay_s, writer.close)
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         try:
@@ -75,17 +87,17 @@ def relayed_listeners(port: int, inner_port: int, relay_port: int) -> list[str]:
 
 @contextlib.contextmanager
 def cluster(
-    ottla: str, brokers: int = 1, folder: str | None = None, configs: Sequence[str] = (), is_distant: bool = False
+    ottla: str, brokers: int = 1, folder: str | None = None, configs: Sequence[str] = (), link: Link | None = None
 ) -> Iterator[Target]:
     ports, inner_ports, relay_ports = (free_ports(brokers) for _ in range(3))
     with contextlib.ExitStack() as stack:
         base = stack.enter_context(tempfile.TemporaryDirectory(prefix="production-", dir=folder))
-        if is_distant:
-            stack.enter_context(in_background(lambda: relay(dict(zip(relay_ports, inner_ports, strict=True)))))
+        if link:
+            stack.enter_context(in_background(lambda: relay(dict(zip(relay_ports, inner_ports, strict=True)), link)))
         servers = stack.enter_context(Servers(ottla, base))
         servers.add_coordinators()
         for index, port in enumerate(ports):
-            listeners = relayed_listeners(port, inner_ports[index], relay_ports[index]) if is_distant else []
+            listeners = relayed_listeners(port, inner_ports[index], relay_ports[index]) if link else []
             servers.add_broker(index + 1, port, [*configs, *listeners])
         for process in servers.processes:
             # An open file would keep the file system from being unmounted.
@@ -93,4 +105,25 @@ def cluster(
         servers.start()
         target = Target(argparse.Namespace(ottla=ottla, brokers=brokers, connections=4), servers, f"127.0.0.1:{ports[0]}")
         target.run("cluster", "health", "--wait", "--brokers", brokers)
+        yield target
+
+
+@contextlib.contextmanager
+def kafka_cluster(ottla: str, link: Link) -> Iterator[Target]:
+    """Three brokers of Apache Kafka. Their controllers are not delayed."""
+    script = str(Path(__file__).parent / "../compat/java/kafka")
+    ports, inner_ports, relay_ports, controllers = (free_ports(3) for _ in range(4))
+    voters = ",".join(f"{node}@127.0.0.1:{port}" for node, port in enumerate(controllers, 1))
+    with (
+        tempfile.TemporaryDirectory(prefix="production-") as base,
+        in_background(lambda: relay(dict(zip(relay_ports, inner_ports, strict=True)), link)),
+        Servers(ottla, base) as servers,
+    ):
+        for index, port in enumerate(ports):
+            listeners, *others, protocols = relayed_listeners(port, inner_ports[index], relay_ports[index])
+            settings = [f"{listeners},CONTROLLER://127.0.0.1:{controllers[index]}", *others, f"{protocols},CONTROLLER:PLAINTEXT"]
+            servers.add_kafka(script, index + 1, port, [*settings, f"node.id={index + 1}", f"controller.quorum.voters={voters}"])
+        servers.start()
+        target = Target(argparse.Namespace(ottla=ottla, brokers=3, connections=4), servers, f"127.0.0.1:{ports[0]}")
+        until(lambda: target.attempt("topics", "create", "probe", "-p", 1, "-r", 3).returncode == 0, "Kafka runs", 180, pause_s=2)
         yield target
