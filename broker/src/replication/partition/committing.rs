@@ -166,6 +166,10 @@ impl Partition {
         let proposal = self.leading()?.leadership().propose(round, ends, self.replica.settings());
         // The wait for a replica that was to join may have ended.
         self.advance();
+        if proposal.is_some() || self.leading().is_some_and(Leading::awaits_replica) {
+            // Its fetch may sleep for a throttle that no longer applies.
+            self.watchers().tell_followers(FollowerUpdate::MoreToSend);
+        }
         proposal
     }
 
@@ -193,6 +197,8 @@ impl Partition {
     /// Whether sends to this follower are throttled. Those that commits wait for never are.
     pub(crate) fn is_throttled_for(&self, follower: BrokerId) -> bool {
         self.replica.throttled.0.load(Ordering::Relaxed)
-            && self.leading().is_some_and(|leading| !leading.waits_for(follower))
+            && self
+                .leading()
+                .is_some_and(|leading| !leading.leadership().counted().any(|id| id == follower))
     }
 }

@@ -200,12 +200,6 @@ impl<'a> Leading<'a> {
         self.leadership().isr().to_vec()
     }
 
-    /// Whether commits wait for this replica.
-    pub(super) fn waits_for(self, replica: BrokerId) -> bool {
-        let leadership = self.leadership();
-        leadership.isr().iter().chain(leadership.awaited()).any(|id| *id == replica)
-    }
-
     /// Whether commits wait for a replica that is about to join the ISR.
     pub(crate) fn awaits_replica(self) -> bool {
         self.leadership().awaited().next().is_some()

@@ -366,16 +366,22 @@ impl Leadership {
 
     /// Advances the high watermark as far as the in-sync replicas allow. Returns it if it changed.
     pub fn advance(&mut self, own: Ends, settings: PartitionSettings) -> Option<i64> {
+        // The ISR is unknown. The change may have been written before another writer changed the
+        // record, and a replica that joined with it may be the new leader.
+        if matches!(self.change, Change::Overtaken) {
+            return None;
+        }
+        let counted: Vec<BrokerId> = self.counted().collect();
+        self.advance_over(own, settings, &counted)
+    }
+
+    /// The replicas that commits wait for. Some may occur twice.
+    pub(crate) fn counted(&self) -> impl Iterator<Item = BrokerId> {
         let pending = match &self.change {
             Change::UnderWay(proposal) => proposal.state.isr.as_slice(),
-            Change::None => &[],
-            // The ISR is unknown. The change may have been written before another writer changed
-            // the record, and a replica that joined with it may be the new leader.
-            Change::Overtaken => return None,
+            Change::None | Change::Overtaken => &[],
         };
-        let members = self.record.isr.iter().chain(pending);
-        let counted: Vec<BrokerId> = members.chain(self.awaited()).copied().collect();
-        self.advance_over(own, settings, &counted)
+        self.record.isr.iter().chain(pending).chain(self.awaited()).copied()
     }
 
     /// Advances the high watermark as far as the `counted` replicas allow.

@@ -5,7 +5,7 @@ use ottla_common::types::BrokerEpoch;
 use super::*;
 use crate::replication::follower_session::{FollowerSession, Position};
 use crate::replication::partition::leading::FollowerPosition;
-use crate::replication::rules::leadership::Ends;
+use crate::replication::rules::leadership::{Ends, IsrRound};
 
 const FOLLOWER: BrokerId = BrokerId(2);
 
@@ -109,4 +109,22 @@ fn a_former_leader_flushes_the_records_that_nobody_waited_for() {
     while partition.replica().follow_position().ends.flushed_offset < 1 {
         signals.recv_timeout(Duration::from_secs(60)).expect("no flush");
     }
+}
+
+#[test]
+fn a_replica_is_not_throttled_while_its_joining_is_written() {
+    let folder = ottla_testing::folder();
+    let partition = leased(&folder, Arc::new(|_| true));
+    partition.apply(&led_for_two(), Some(BrokerEpoch(0))).unwrap();
+    remove_follower(&partition);
+    partition.replica().throttle(true, false);
+    assert!(report(&partition, EMPTY) && partition.is_throttled_for(FOLLOWER));
+    let session = FollowerSession::new(FOLLOWER, 7);
+    list(&partition, &session, EMPTY);
+    assert_eq!(error(&session), None);
+    let round =
+        IsrRound { now_ms: 0, lag_time_max_ms: 1, is_welcome: &|_, _| true, keeps_eligible: true };
+    assert!(partition.propose_isr(&round).is_some());
+    assert!(!partition.is_throttled_for(FOLLOWER));
+    assert!(session.next_due().is_some(), "its fetch is woken");
 }
