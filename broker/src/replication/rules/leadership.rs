@@ -435,10 +435,11 @@ impl Leadership {
         own: Ends,
         settings: PartitionSettings,
     ) -> Option<Proposal> {
-        self.update_awaited(round);
+        self.end_overdue_waits(round.now_ms);
         if !matches!(self.change, Change::None) || !self.record.isr.contains(&self.broker_id) {
             return None;
         }
+        self.update_awaited(round);
         let leaving = self.lagging(round, own, settings.durability);
         let caught_up = |id: &BrokerId| self.should_join(*id, settings.durability);
         let known = self.replicas.iter().copied().filter(caught_up);

@@ -51,6 +51,5 @@ impl Leadership {
             let begun = follower.keeps_up(now_ms).then_some(now_ms + AWAITED_MAX_MS);
             follower.awaited_until_ms = follower.awaited_until_ms.or(begun).filter(|_| may_join);
         }
-        self.end_overdue_waits(now_ms);
     }
 }
