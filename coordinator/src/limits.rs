@@ -119,7 +119,7 @@ pub(crate) const LEADERLESS_TIMEOUT_MS: u64 = 2_000;
 /// up to three syncs.
 pub(crate) const COMMIT_TIMEOUT_MS: u64 = 60_000;
 
-/// A leader hands over when its flush takes this many times as long as another member's, and an
+/// A leader hands over when its flush takes this many times as long as a majority's, and an
 /// election timeout more. An election and its first commit take as many.
 pub(crate) const HANDOVER_FLUSHES: u64 = 5;
 

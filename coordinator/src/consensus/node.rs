@@ -181,7 +181,7 @@ pub struct Persist {
 struct Flush {
     since_ms: u64,
     last_index: u64,
-    /// On the leader: after how long another member had these entries on disk.
+    /// On the leader: after how long the others had these entries on disk.
     others_ms: Option<u64>,
 }
 
@@ -390,10 +390,12 @@ impl RaftNode {
     /// Hands leadership over if the others flush much faster. An election on their disks takes
     /// several of their flushes, so it is not worth it for less.
     fn check_disk(&mut self, now_ms: u64) {
-        let Some(outrun_to) = self.raft.outrun_to() else { return };
         let mut is_stalled = false;
-        for flush in self.under_way.values_mut().filter(|flush| flush.last_index <= outrun_to) {
+        for flush in self.under_way.values_mut() {
             let took_ms = now_ms.saturating_sub(flush.since_ms);
+            if !self.raft.is_outrun(flush.last_index, took_ms) {
+                continue;
+            }
             let others_ms = *flush.others_ms.get_or_insert(took_ms);
             is_stalled |=
                 took_ms > self.config.raft.election_timeout_ms + HANDOVER_FLUSHES * others_ms;

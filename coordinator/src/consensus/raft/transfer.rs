@@ -8,6 +8,7 @@
 
 use ottla_common::types::MemberId;
 
+use super::sync_time::SYNC_MAX_MS;
 use super::{Leading, MessageKind, Raft, Standing, TransferRefused};
 
 /// A leadership transfer in progress.
@@ -100,11 +101,17 @@ impl Raft {
         }
     }
 
-    /// On the leader: the most that a possible successor has on disk, if this member has less.
-    pub(crate) fn outrun_to(&self) -> Option<u64> {
-        let others = self.leading.iter().flat_map(|leading| &leading.progress);
-        let matched = others.filter(|(id, _)| self.may_succeed(**id)).map(|(_, it)| it.matched);
-        matched.max().filter(|matched| *matched > self.log.durable())
+    /// On the leader: whether the others have an entry on disk for which it has waited `waited_ms`.
+    ///
+    /// That takes a majority, as a successor's election and commits do. After the longest sync, one
+    /// is enough: a leader whose disk hangs must not keep its role because a voter is down.
+    pub(crate) fn is_outrun(&self, index: u64, waited_ms: u64) -> bool {
+        let Some(leading) = &self.leading else { return false };
+        let needed = if waited_ms < SYNC_MAX_MS { self.membership().majority() } else { 1 };
+        let ahead = leading.progress.iter().filter(|(id, other)| {
+            other.matched >= index && other.matched > self.log.durable() && self.may_succeed(**id)
+        });
+        ahead.count() >= needed
     }
 
     /// A flush takes too long: transfers leadership to another member. This member starts no

@@ -47,6 +47,27 @@ fn a_leader_with_slow_disks_knows_that_it_is_cut_off_before_it_steps_down() {
 }
 
 #[test]
+fn a_leader_is_outrun_by_a_majority_or_by_one_member_if_its_disk_hangs() {
+    let (mut world, leader) = World::after_slow_syncs();
+    world.run_for(6_000, TICK_MS);
+    world.nodes.get_mut(&leader).unwrap().raft.propose(vec![Bytes::new()], 0).unwrap();
+    world.run_for(TICK_MS, u64::MAX);
+    let outrun = |world: &World| {
+        let raft = &world.nodes[&leader].raft;
+        [5_000, 60_000].map(|waited_ms| raft.is_outrun(raft.log.last_index(), waited_ms))
+    };
+    assert_eq!(outrun(&world), [false, false]);
+    let followers = (1..=3).map(MemberId).filter(|id| *id != leader);
+    for (follower, is_majority) in followers.zip([false, true]) {
+        while !world.nodes[&follower].writes.is_empty() {
+            world.persist(follower);
+        }
+        world.run_for(TICK_MS, u64::MAX);
+        assert_eq!(outrun(&world), [is_majority, true]);
+    }
+}
+
+#[test]
 fn elections_are_quick_again_when_idle_disks_have_recovered() {
     let (mut world, leader) = World::after_slow_syncs();
     world.run_for(6_000, TICK_MS);
