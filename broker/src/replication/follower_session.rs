@@ -85,8 +85,8 @@ pub(super) enum FollowerUpdate {
     MoreToSend,
     /// The high watermark advanced.
     MoreCommitted,
-    /// Too few replicas are in sync to commit, so producers wait for those that catch up.
-    CannotCommit,
+    /// Commits wait for a replica that catches up: it is about to join, or too few are in sync.
+    ProducersWait,
 }
 
 /// The fetch session of one follower connection.

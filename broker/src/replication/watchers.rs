@@ -63,7 +63,7 @@ impl Watchers {
             match (session.upgrade(), news) {
                 (Some(session), FollowerUpdate::MoreToSend) => session.mark(*key),
                 (Some(session), FollowerUpdate::MoreCommitted) => session.mark_committed(*key),
-                (Some(session), FollowerUpdate::CannotCommit) => session.hurry(*key),
+                (Some(session), FollowerUpdate::ProducersWait) => session.hurry(*key),
                 (None, _) => {}
             }
         }

@@ -39,6 +39,8 @@ enum Fault {
     LoseLast,
     Repeat,
     Reorder,
+    /// A response has one batch more than it names.
+    Overrun,
 }
 
 struct Relay {
@@ -112,6 +114,13 @@ impl Relay {
             (Fault::Lose, 5 | 20 | 35) | (Fault::LoseLast, RECORDS) => topics.clear(),
             (Fault::Repeat, 5 | 20 | 35) => late.clone_from(topics),
             (Fault::Reorder, 5 | 20 | 35) => late.append(topics),
+            (Fault::Overrun, 5) => {
+                let records = &mut topics[0].partitions[0].records;
+                let Some(Records::Bytes(batch)) = &*records else { return };
+                let extended =
+                    [batch, &5_i64.to_be_bytes()[..], &batch[size_of::<i64>()..]].concat();
+                *records = Some(Records::Bytes(extended.into()));
+            }
             _ => {}
         }
     }
@@ -212,6 +221,11 @@ async fn a_lost_response_is_sent_again() {
 async fn repeated_and_reordered_responses_leave_the_replicas_equal() {
     assert!(copy_backlog(Fault::Repeat).await >= RECORDS);
     assert!(copy_backlog(Fault::Reorder).await > RECORDS);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn records_beyond_the_named_end_are_not_appended() {
+    assert!(copy_backlog(Fault::Overrun).await > RECORDS);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -72,7 +72,7 @@ fn note_awaiting(awaiting: &Candidates, partitions: &[Arc<Partition>]) {
 }
 
 /// Runs beside the ISR changes, which may wait long for the coordinators.
-async fn keep_ending_waits(awaiting: &Candidates) {
+pub(crate) async fn keep_ending_waits(awaiting: &Candidates) {
     loop {
         awaiting.added.notified().await;
         tokio::time::sleep(Duration::from_millis(AWAITED_MAX_MS / 3)).await;

@@ -125,8 +125,8 @@ impl Partition {
     /// Follows a change of the in-sync replicas, or of how many are needed.
     pub(super) fn in_sync_changed(&self) {
         self.advance();
-        if !self.leading().is_some_and(Leading::commits) {
-            self.watchers().tell_followers(FollowerUpdate::CannotCommit);
+        if !self.leading().is_some_and(|leading| leading.commits()) {
+            self.watchers().tell_followers(FollowerUpdate::ProducersWait);
         }
     }
 
@@ -166,9 +166,11 @@ impl Partition {
         let proposal = self.leading()?.leadership().propose(round, ends, self.replica.settings());
         // The wait for a replica that was to join may have ended.
         self.advance();
-        if proposal.is_some() || self.leading().is_some_and(Leading::awaits_replica) {
-            // Its fetch may sleep for a throttle that no longer applies.
+        let is_joining = proposal.as_ref().is_some_and(|proposal| !proposal.joining.is_empty());
+        if is_joining || self.leading().is_some_and(Leading::awaits_replica) {
+            // Its fetch may sleep for a throttle or a pause, which must not delay commits.
             self.watchers().tell_followers(FollowerUpdate::MoreToSend);
+            self.watchers().tell_followers(FollowerUpdate::ProducersWait);
         }
         proposal
     }
@@ -197,8 +199,6 @@ impl Partition {
     /// Whether sends to this follower are throttled. Those that commits wait for never are.
     pub(crate) fn is_throttled_for(&self, follower: BrokerId) -> bool {
         self.replica.throttled.0.load(Ordering::Relaxed)
-            && self
-                .leading()
-                .is_some_and(|leading| !leading.leadership().counted().any(|id| id == follower))
+            && self.leading().is_some_and(|leading| !leading.waits_for(follower))
     }
 }

@@ -200,6 +200,11 @@ impl<'a> Leading<'a> {
         self.leadership().isr().to_vec()
     }
 
+    /// Whether commits wait for this replica.
+    pub(crate) fn waits_for(self, replica: BrokerId) -> bool {
+        self.leadership().counted().any(|id| id == replica)
+    }
+
     /// Whether commits wait for a replica that is about to join the ISR.
     pub(crate) fn awaits_replica(self) -> bool {
         self.leadership().awaited().next().is_some()
@@ -214,7 +219,7 @@ impl<'a> Leading<'a> {
     }
 
     /// Whether enough replicas are in sync to commit records.
-    pub(crate) fn commits(self) -> bool {
+    pub(crate) fn commits(&self) -> bool {
         self.leadership().commits(self.replica.settings())
     }
 

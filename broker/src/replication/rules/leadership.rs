@@ -103,6 +103,7 @@ struct Follower {
     caught_up_at_ms: Option<u64>,
     /// See [`joining`].
     awaited_until_ms: Option<u64>,
+    next_wait_ms: u64,
     /// How far the follower's log is compacted.
     cleaned_offset: i64,
     /// The follower was to leave the ISR and has not fetched since. Its earlier position does not
@@ -119,6 +120,7 @@ impl Follower {
         target: None,
         caught_up_at_ms: None,
         awaited_until_ms: None,
+        next_wait_ms: 0,
         cleaned_offset: 0,
         has_left: false,
     };

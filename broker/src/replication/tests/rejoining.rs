@@ -3,7 +3,10 @@
 use ottla_common::types::BrokerEpoch;
 
 use super::*;
+use crate::replication::background::isr_changes::keep_ending_waits;
+use crate::replication::catch_up::SentRecords;
 use crate::replication::follower_session::{FollowerSession, Position};
+use crate::replication::isr_queues::Candidates;
 use crate::replication::partition::leading::FollowerPosition;
 use crate::replication::rules::leadership::{Ends, IsrRound};
 
@@ -38,6 +41,9 @@ fn remove_follower(partition: &Partition) {
 fn error(session: &FollowerSession) -> Option<ErrorCode> {
     session.next_due().unwrap().2.err()
 }
+
+const ROUND: IsrRound<'static> =
+    IsrRound { now_ms: 0, lag_time_max_ms: 1, is_welcome: &|_, _| true, keeps_eligible: true };
 
 const EMPTY: Position = Position {
     current_leader_epoch: 0,
@@ -122,9 +128,51 @@ fn a_replica_is_not_throttled_while_its_joining_is_written() {
     let session = FollowerSession::new(FOLLOWER, 7);
     list(&partition, &session, EMPTY);
     assert_eq!(error(&session), None);
-    let round =
-        IsrRound { now_ms: 0, lag_time_max_ms: 1, is_welcome: &|_, _| true, keeps_eligible: true };
-    assert!(partition.propose_isr(&round).is_some());
+    assert!(partition.propose_isr(&ROUND).is_some());
     assert!(!partition.is_throttled_for(FOLLOWER));
     assert!(session.next_due().is_some(), "its fetch is woken");
+}
+
+#[test]
+fn a_paced_backlog_is_sent_at_once_when_commits_wait_for_it() {
+    let folder = ottla_testing::folder();
+    let partition = leased(&folder, Arc::new(|_| true));
+    partition.apply(&led_for_two(), Some(BrokerEpoch(0))).unwrap();
+    remove_follower(&partition);
+    report(&partition, EMPTY);
+    let session = FollowerSession::new(FOLLOWER, 7);
+    list(&partition, &session, EMPTY);
+    let key = session.next_due().unwrap().0;
+    let disk_pause = Duration::from_secs(60);
+    let sent =
+        SentRecords { fetch_offset: 0, next_offset: 1, high_watermark: 2, bytes: 9, disk_pause };
+    session.note_sent(key, None, sent);
+    session.mark(key);
+    assert!(partition.propose_isr(&ROUND).is_some());
+    assert!(session.next_due().is_some());
+}
+
+#[tokio::test]
+async fn the_wait_for_a_silent_replica_ends_without_another_round_of_isr_changes() {
+    let folder = ottla_testing::folder();
+    let partition = leased(&folder, Arc::new(|_| true));
+    partition.apply(&led_for_two(), Some(BrokerEpoch(0))).unwrap();
+    remove_follower(&partition);
+    // The second report shows that it keeps up.
+    report(&partition, EMPTY);
+    report(&partition, EMPTY);
+    for _ in 0..2 {
+        append_one(&partition.log().local());
+        partition.log().local().flush().unwrap();
+        assert!(partition.propose_isr(&ROUND).is_none());
+        assert_eq!(partition.high_watermark(), 1);
+    }
+    let awaiting = Candidates::default();
+    awaiting.add(&partition);
+    let _ending = tokio::spawn(async move { keep_ending_waits(&awaiting).await });
+    let deadline = soon();
+    while partition.high_watermark() < 2 {
+        assert!(Instant::now() < deadline, "commits still wait");
+        tokio::task::yield_now().await;
+    }
 }

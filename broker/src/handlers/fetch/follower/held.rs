@@ -173,8 +173,9 @@ impl HeldFetch {
             sent.disk_pause = partition.log().pause_after_read(read, read_began.elapsed());
         }
         self.session.note_sent(key, position.stream, sent);
-        // Producers wait for this replica after all.
-        if sent.is_backlog() && !partition.leading().is_some_and(Leading::commits) {
+        let commits_without_it =
+            |leading: Leading<'_>| leading.commits() && !leading.waits_for(self.session.follower());
+        if sent.is_backlog() && !partition.leading().is_some_and(commits_without_it) {
             self.session.hurry(key);
         }
     }

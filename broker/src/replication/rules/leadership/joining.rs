@@ -14,17 +14,20 @@ const LAG_MAX_MS: u64 = 250;
 /// How long the high watermark waits for a replica outside the ISR.
 pub(crate) const AWAITED_MAX_MS: u64 = LAG_MAX_MS + 50;
 
+/// Waits for one replica begin at least this far apart, so those that fail delay few commits.
+pub(super) const AWAITED_EVERY_MS: u64 = 3_000;
+
 impl Follower {
-    fn keeps_up(&self, now_ms: u64) -> bool {
-        !self.has_left && self.caught_up_at_ms.is_some_and(|at_ms| now_ms <= at_ms + LAG_MAX_MS)
+    fn is_worth_a_wait(&self, now_ms: u64) -> bool {
+        let keeps_up = self.caught_up_at_ms.is_some_and(|at_ms| now_ms <= at_ms + LAG_MAX_MS);
+        keeps_up && !self.has_left && self.next_wait_ms <= now_ms
     }
 }
 
 impl Leadership {
     /// Whether the next [`Leadership::propose`] may begin to wait for this replica.
     pub(crate) fn should_await(&self, broker_id: BrokerId, now_ms: u64) -> bool {
-        let is_ready =
-            |known: &Follower| known.awaited_until_ms.is_none() && known.keeps_up(now_ms);
+        let is_ready = |known: &Follower| known.is_worth_a_wait(now_ms);
         !self.record.isr.contains(&broker_id)
             && self.followers.get(&broker_id).is_some_and(is_ready)
     }
@@ -48,8 +51,12 @@ impl Leadership {
             let may_join = !self.record.isr.contains(id)
                 && !follower.has_left
                 && (round.is_welcome)(*id, follower.broker_epoch);
-            let begun = follower.keeps_up(now_ms).then_some(now_ms + AWAITED_MAX_MS);
-            follower.awaited_until_ms = follower.awaited_until_ms.or(begun).filter(|_| may_join);
+            if !may_join {
+                follower.awaited_until_ms = None;
+            } else if follower.is_worth_a_wait(now_ms) {
+                follower.awaited_until_ms = Some(now_ms + AWAITED_MAX_MS);
+                follower.next_wait_ms = now_ms + AWAITED_EVERY_MS;
+            }
         }
     }
 }

@@ -377,3 +377,19 @@ fn commits_do_not_wait_for_a_replica_that_lags_or_has_stopped() {
         assert_eq!(leadership.advance(ends(end), settings(2)), Some(end));
     }
 }
+
+#[test]
+fn a_wait_that_has_failed_is_not_repeated_at_once() {
+    let (mut leadership, committed) = trailed(20);
+    let began_ms = committed.unsigned_abs();
+    let next = (committed + 500..committed + 9000).find(|&end| {
+        let now_ms = end.unsigned_abs();
+        leadership.end_overdue_waits(now_ms);
+        fetch(&mut leadership, 2, end, end, now_ms);
+        assert_eq!(leadership.advance(ends(end), settings(2)), Some(end));
+        fetch(&mut leadership, 3, end - 20, end, now_ms);
+        assert_eq!(propose(&mut leadership, end, now_ms), None);
+        leadership.awaited().count() > 0
+    });
+    assert_eq!(next.map(i64::unsigned_abs), Some(began_ms + joining::AWAITED_EVERY_MS));
+}
