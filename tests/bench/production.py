@@ -10,7 +10,7 @@ segments  The CPU time of writing 2,000 and 20,000 segments of one partition.
 replicas  The highest rate and the CPU time of one broker, of three with one replica, and of three with three replicas.
 distance  One partition with a round trip of 20 and of 2 ms between its brokers: the latency at 5 MB/s, and the highest rate.
 catch-up  A new replica of 300 MB, over a link of 20 ms and 60 MB/s: alone, and beside a light writer.
-kafka     The latency of 200 records a second at 50 ms, with Ottla and with Apache Kafka. Needs Java.
+kafka     The latency of 40 writers and of one at 50 ms, with Ottla and with Apache Kafka. Needs Java.
 
 The load is `ottla bench produce` with acks=all, records of 1 kB and batches of 16 KiB. The bare loop appends the same bytes to
 one file of the same file system, and syncs it. Several builds take turns in each round.

@@ -6,7 +6,9 @@ import contextlib
 import json
 import math
 import os
+import selectors
 import tempfile
+import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -37,14 +39,22 @@ def written_bytes(folder: str) -> int:
     return int(Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat").read_text().split()[6]) * 512
 
 
+def idle_seconds() -> float:
+    """Of all processors together, with their waits for the disk."""
+    idle, waiting = Path("/proc/stat").read_text().split()[4:6]
+    return (int(idle) + int(waiting)) / os.sysconf("SC_CLK_TCK")
+
+
 def produce(target: Target, seconds: int, *flags: object) -> dict[str, float]:
     """Loads TOPIC. `written` is what the disk was given for each byte that was acknowledged."""
     written, cpu = written_bytes(target.servers.base), target.servers.cpu_seconds()
+    idle, began = idle_seconds(), time.monotonic()
     result: Any = json.loads(target.run("--json", "bench", "produce", TOPIC, "-d", f"{seconds}s", *flags))
     return {
         **result["acknowledged_after"],
         "mb": result["megabytes_per_second"],
         "cpu": (target.servers.cpu_seconds() - cpu) / (result["bytes"] / 1e9),
+        "idle": (idle_seconds() - idle) / (time.monotonic() - began),
         "written": (written_bytes(target.servers.base) - written) / result["bytes"],
     }
 
@@ -72,7 +82,8 @@ def relay(targets: dict[int, int], link: Link) -> None:
         servers = [await asyncio.start_server(serve, "127.0.0.1", port) for port in targets]
         await asyncio.gather(*(server.serve_forever() for server in servers))
 
-    asyncio.run(listen())
+    # The default selector rounds each delay up to a whole millisecond.
+    asyncio.SelectorEventLoop(selectors.SelectSelector()).run_until_complete(listen())
 
 
 def relayed_listeners(port: int, inner_port: int, relay_port: int) -> list[str]:

@@ -1,5 +1,6 @@
 """The parts of production.py with a distance between the brokers."""
 
+import random
 import statistics
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -23,6 +24,7 @@ def distance(ottla: str) -> Figures:
         yield f"{round_trip_ms} ms, 5 MB/s: CPU s/GB", steady["cpu"]
         yield f"{round_trip_ms} ms, highest rate: MB/s", highest["mb"]
         yield f"{round_trip_ms} ms, highest rate: CPU s/GB", highest["cpu"]
+        yield f"{round_trip_ms} ms, highest rate: idle cores", highest["idle"]
 
 
 def write_ms(producer: Producer) -> float:
@@ -56,15 +58,32 @@ def catch_up(ottla: str) -> Figures:
         yield "the writer: p50 ms", statistics.median(writes_ms)
 
 
+def independent_writes_ms(address: str, writers: int, seconds: int) -> list[float]:
+    """Each writer has a connection of its own, since Kafka handles one request of a connection at a time."""
+
+    def write(seed: int) -> list[float]:
+        producer = Producer({"bootstrap.servers": address, "linger.ms": 0, "socket.nagle.disable": True, "log_level": 0})
+        write_ms(producer)
+        chance, end, writes_ms = random.Random(seed), time.monotonic() + seconds, []
+        while time.monotonic() < end:
+            time.sleep(chance.uniform(0.1, 0.3))
+            writes_ms.append(write_ms(producer))
+        return writes_ms
+
+    with ThreadPoolExecutor(writers) as pool:
+        return [each for writes_ms in pool.map(write, range(writers)) for each in writes_ms]
+
+
 def beside_kafka(ottla: str) -> Figures:
     link = Link(50)
-    for name, servers, warm_up_s in ("Ottla", cluster(ottla, 3, link=link), 3), ("Kafka", kafka_cluster(ottla, link), 20):
+    for name, servers, warm_up_s in ("Ottla", cluster(ottla, 3, link=link), 1), ("Kafka", kafka_cluster(ottla, link), 20):
         with servers as target:
-            target.create(TOPIC, 1)
-            # Kafka handles one request of a connection at a time, so each request needs its own.
-            load = ("--rate", 200, "--connections", 40)
-            produce(target, warm_up_s, *load)
-            result = produce(target, 8, *load)
-        yield f"{name}: p50 in round trips", result["p50_ms"] / link.round_trip_ms
-        yield f"{name}: p99 in round trips", result["p99_ms"] / link.round_trip_ms
-        yield f"{name}: cores in use", result["cpu"] * result["mb"] / 1000
+            # A follower that left the ISR would flatter the figures.
+            target.create(TOPIC, 1, ["min.insync.replicas=3"])
+            produce(target, warm_up_s, "--acks", 1, "--batch-size", 1000, "--rate", 2000)
+            independent_writes_ms(target.address, 40, warm_up_s)
+            for case, writers in ("40 writers", 40), ("one writer", 1):
+                cpu, began = target.servers.cpu_seconds(), time.monotonic()
+                writes_ms = independent_writes_ms(target.address, writers, 6)
+                yield f"{name}, {case}: p50 in round trips", statistics.median(writes_ms) / link.round_trip_ms
+                yield f"{name}, {case}: cores in use", (target.servers.cpu_seconds() - cpu) / (time.monotonic() - began)
