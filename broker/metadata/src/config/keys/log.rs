@@ -138,7 +138,7 @@ config_keys! {
     Int "replica.fetch.response.max.bytes" = "10485760", AtLeast(0), ReadOnly, Works:
         "Bytes that a follower asks for in one fetch. Twice as many may be on their way.";
     Int "replica.fetch.wait.max.ms" = "500", Any, ReadOnly, Works:
-        "Longest wait of a follower's fetch.";
+        "Longest wait of a follower's fetch: 1 to 500, and at most replica.socket.timeout.ms / 32.";
     Long "replica.high.watermark.checkpoint.interval.ms" = "5000", Any, ReadOnly, CHECKPOINTS:
         "Time between writes of the high watermarks to disk.";
     Long "replica.lag.time.max.ms" = "30000", Any, ReadOnly, Works:
