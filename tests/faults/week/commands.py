@@ -30,6 +30,7 @@ EXCUSED = {
     "connectors": "changes Kafka Connect, which is a client of the cluster",
     "transactions abort": "needs a hanging transaction, which fails the week",
     "mirror recopy, mirror reverse, mirror delete": "discards or ends the copy that the week verifies",
+    "bucket confirm-settings, bucket replace": "follows the loss of the cluster or of its bucket, which fails the week",
 }
 
 
