@@ -1,5 +1,6 @@
 //! A folder as a bucket: for trying things out, and for a file system that all brokers share.
 
+use std::fmt::Display;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
 use std::ops::Range;
@@ -52,19 +53,13 @@ impl FolderStore {
             if key.starts_with('/') || key.split('/').any(|part| part == "..") {
                 return Err(BucketError::damaged(&key, "its name leads out of the bucket"));
             }
-            let unavailable = |path: &Path, what: &dyn std::fmt::Display| {
-                BucketError::Unavailable(format!("{}: {what}", path.display()))
-            };
-            if !root.is_dir() {
-                return Err(unavailable(&root, &"no such folder (create or mount it)"));
-            }
-            // Nothing may be written to an empty mount point, or be found missing from it.
-            if !key.starts_with(OWNERS) && !root.join(OWNERS).is_dir() {
-                return Err(unavailable(&root, &"the folder holds no bucket (is it mounted?)"));
-            }
-            work(&root, &path, &steps).map_err(|error| match error.kind() {
+            check_mounted(&root, &key)?;
+            let result = work(&root, &path, &steps);
+            // A folder that went away during the call has looked empty.
+            check_mounted(&root, &key)?;
+            result.map_err(|error| match error.kind() {
                 ErrorKind::NotFound => BucketError::Missing(key.clone()),
-                _ => unavailable(&path, &error),
+                _ => unavailable(&path, error),
             })
         };
         let threads = self.threads.clone();
@@ -133,6 +128,21 @@ impl ObjectStore for FolderStore {
     }
 }
 
+fn unavailable(path: &Path, cause: impl Display) -> BucketError {
+    BucketError::Unavailable(format!("{}: {cause}", path.display()))
+}
+
+/// Nothing may be written to an empty mount point, or be found missing from it.
+fn check_mounted(root: &Path, key: &str) -> Result<(), BucketError> {
+    if !root.is_dir() {
+        return Err(unavailable(root, "no such folder (create or mount it)"));
+    }
+    if !key.starts_with(OWNERS) && !root.join(OWNERS).is_dir() {
+        return Err(unavailable(root, "the folder holds no bucket (is it mounted?)"));
+    }
+    Ok(())
+}
+
 fn unless_gone<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
@@ -179,12 +189,22 @@ fn list(
     Ok(ListedPage { objects, next: None })
 }
 
+/// Unlike [`fs::create_dir_all`], this does not create a `root` that has just gone.
+fn create_below(root: &Path, folder: &Path) -> io::Result<()> {
+    if folder == root || folder.is_dir() {
+        return Ok(());
+    }
+    create_below(root, folder.parent().unwrap_or(root))?;
+    match fs::create_dir(folder) {
+        Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
+        result => result,
+    }
+}
+
 fn write(root: &Path, path: &Path, content: &[u8], steps: &Activity) -> io::Result<()> {
     let folder = path.parent().unwrap_or(root);
     let is_new = !folder.is_dir();
-    // The next line would create a root that has just gone.
-    fs::metadata(root)?;
-    fs::create_dir_all(folder)?;
+    create_below(root, folder)?;
     let temporary = folder.join(format!("{:016x}.tmp", fastrand::u64(..)));
     let written = File::create(&temporary).and_then(|mut file| {
         for part in content.chunks(STEP_BYTES) {
@@ -221,6 +241,31 @@ mod tests {
         store.delete("a/b/c").await.unwrap();
         assert_eq!(store.get("a/b/c", None).await, Err(BucketError::Missing("a/b/c".into())));
         assert!(store.get("a/../../x", None).await.unwrap_err().is_loss());
+    }
+
+    #[tokio::test]
+    async fn a_folder_that_goes_during_a_call_is_unavailable_and_stays_away() {
+        type Work = fn(&Path, &Path, &Activity) -> io::Result<()>;
+        let calls: [Work; 4] = [
+            |root, _, steps| list(root, "owners/c/".to_owned(), "", 10, steps).map(drop),
+            |_, path, _| File::open(path).map(drop),
+            |_, path, _| unless_gone(fs::remove_file(path)).map(drop),
+            |root, path, steps| write(root, path, b"", steps),
+        ];
+        for call in calls {
+            let folder = ottla_testing::folder();
+            let [root, away] = ["bucket", "away"].map(|name| folder.path().join(name));
+            fs::create_dir(&root).unwrap();
+            let store = FolderStore::new(root.clone());
+            store.put("owners/c/1", Bytes::new()).await.unwrap();
+            let interrupted = store.run("owners/c/1", move |root, path, steps| {
+                fs::rename(root, away)?;
+                call(root, path, steps)
+            });
+            let expected = unavailable(&root, "no such folder (create or mount it)");
+            assert_eq!(interrupted.await, Err(expected));
+            assert!(!root.exists());
+        }
     }
 
     #[test]
