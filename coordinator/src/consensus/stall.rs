@@ -13,8 +13,11 @@ use crate::limits::{STALL_AFTER_MS, STALL_COMMITS, STALL_ENDS_MS};
 /// about its disk.
 const STEP_MAX_MS: u64 = 200;
 
-/// How long the slowest commit is remembered.
+/// How long the slowest commit is remembered, unless a quick one follows.
 const COMMIT_MEMORY_MS: u64 = 30_000;
+
+/// A commit within this time shows that the disks of a majority are fast again.
+const QUICK_COMMIT_MS: u64 = 100;
 
 /// The most indexes whose age is tracked: 20 s of ticks. Later ones are noted once there is room.
 const MARKS_MAX: usize = 1_024;
@@ -52,6 +55,9 @@ pub(super) struct StallDetector {
     running_ms: u64,
     uncommitted: Marks,
     unapplied: Marks,
+    commit_index: u64,
+    /// How long the oldest uncommitted entry had waited at the last observation.
+    commit_ms: u64,
     slowest_commit_ms: u64,
     slowest_commit_at_ms: u64,
     is_stalled: bool,
@@ -60,11 +66,17 @@ pub(super) struct StallDetector {
 impl StallDetector {
     /// Must be called every tick. Returns whether the member is stalled.
     pub(super) fn observe(&mut self, positions: Positions, now_ms: u64) -> bool {
-        self.running_ms += now_ms.saturating_sub(self.observed_ms).min(STEP_MAX_MS);
+        let step_ms = now_ms.saturating_sub(self.observed_ms).min(STEP_MAX_MS);
+        self.running_ms += step_ms;
         self.observed_ms = now_ms;
         let (now_ms, committed) = (self.running_ms, positions.ensemble_commit_index);
         let commit_ms = self.uncommitted.advance(committed, positions.last_index, now_ms);
-        if commit_ms >= self.slowest_commit_ms
+        // This member cannot tell how long the commit of an entry took that it has not received.
+        let is_quick = (self.commit_index + 1..=positions.last_index).contains(&committed)
+            && self.commit_ms + step_ms <= QUICK_COMMIT_MS;
+        (self.commit_index, self.commit_ms) = (committed, commit_ms);
+        if is_quick
+            || commit_ms >= self.slowest_commit_ms
             || now_ms > self.slowest_commit_at_ms + COMMIT_MEMORY_MS
         {
             (self.slowest_commit_ms, self.slowest_commit_at_ms) = (commit_ms, now_ms);
@@ -114,6 +126,20 @@ mod tests {
         assert!(!stalls_within_a_minute(|now_ms| follower(now_ms, 1_000, 6_000)));
         assert!(!stalls_within_a_minute(|now_ms| follower(now_ms, u64::MAX, u64::MAX)));
         assert!(stalls_within_a_minute(|now_ms| follower(now_ms, 1_000, u64::MAX)));
+    }
+
+    #[test]
+    fn a_slow_commit_is_forgotten_after_a_quick_one() {
+        // Entry 1 takes 5 s. Entry 2 is committed as it arrives, and never applied here.
+        let positions = |now_ms| Positions {
+            last_index: 1 + u64::from(now_ms >= 6_000),
+            ensemble_commit_index: u64::from(now_ms >= 5_000) + u64::from(now_ms >= 6_000),
+            applied_index: u64::from(now_ms >= 5_000),
+            is_leader: false,
+        };
+        let mut detector = StallDetector::default();
+        let since_ms = (0..60_000).step_by(20).find(|at| detector.observe(positions(*at), *at));
+        assert_eq!(since_ms, Some(6_000 + STALL_AFTER_MS + 20));
     }
 
     #[test]
