@@ -5,6 +5,7 @@ pub(crate) mod dir_checkpoints;
 mod examination;
 pub(crate) mod generation;
 pub mod health;
+mod identity;
 pub(crate) mod inventory;
 pub mod lock_files;
 pub mod log_dirs;

@@ -17,6 +17,7 @@ use tracing::{error, warn};
 use super::dir_checkpoints::CheckpointFiles;
 use super::generation::Generation;
 use super::health::DirHealth;
+use super::identity::DirIdentity;
 use super::inventory::Inventory;
 use super::open_options::OpenOptions;
 use crate::disk::client_delay::ClientDelay;
@@ -37,6 +38,7 @@ type FailureHook = Box<dyn Fn() + Send + Sync>;
 
 pub struct LogDir {
     path: PathBuf,
+    identity: DirIdentity,
     file_system: FileSystem,
     properties: Mutex<MetaProperties>,
     /// Set after `offline_reason`, so that `check_online` needs no lock while all is well.
@@ -88,6 +90,7 @@ impl LogDir {
         let reserve = Arc::new(SpaceReserve::new(file_system, path));
         Ok(Self {
             path: path.to_owned(),
+            identity: DirIdentity::of(path)?,
             file_system: file_system.clone(),
             properties: Mutex::new(properties),
             offline: AtomicBool::new(false),
@@ -210,6 +213,17 @@ impl LogDir {
             });
         if let Err(error) = spawned {
             error!(%error, "cannot report the failed log directory");
+        }
+    }
+
+    /// Takes the directory offline if its path has stopped leading to it.
+    pub(crate) fn fail_if_replaced(self: &Arc<Self>) {
+        if !self.is_responsive() {
+            return;
+        }
+        let _call = self.file_system.activity().calls.begin();
+        if let Err(error) = self.identity.check(&self.path) {
+            self.fail(&error);
         }
     }
 

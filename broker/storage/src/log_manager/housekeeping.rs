@@ -19,6 +19,7 @@ impl LogManager {
     /// The broker calls this about every second on a blocking thread: retention at its interval,
     /// removal of deleted files, `flush.ms`, expiry of producers.
     pub fn housekeeping(&self, now_ms: i64) {
+        self.dirs.iter().for_each(LogDir::fail_if_replaced);
         let logs = self.logs();
         let is_due = |last: &AtomicI64, interval_ms: i64| {
             let since_ms = now_ms.saturating_sub(last.load(Ordering::Relaxed));

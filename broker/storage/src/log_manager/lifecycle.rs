@@ -51,6 +51,7 @@ impl LogManager {
             return BTreeMap::new();
         }
         let _changing = self.changing.lock();
+        self.dirs.iter().for_each(LogDir::fail_if_replaced);
         if let Err(error) = self.bring_back(topic, now_ms) {
             // Empty logs would hide those in the trash.
             let refusal = || StorageError::NoDirectory { what: format!("{}: {error}", topic.name) };

@@ -86,6 +86,30 @@ fn many_logs_are_created_together_and_spread_over_the_directories() {
 }
 
 #[test]
+fn a_directory_that_was_replaced_goes_offline_and_gets_no_new_log() {
+    let root = folder();
+    let [kept, file, empty] = ["a", "b", "c"].map(|name| root.path().join(name));
+    let manager = LogManager::open(config(&[&kept, &file, &empty]), NOW_MS).unwrap();
+    let online = || manager.dirs().iter().filter(|dir| dir.offline_reason().is_none()).count();
+    manager.housekeeping(NOW_MS);
+    assert_eq!(online(), 3);
+
+    std::fs::remove_dir_all(&empty).unwrap();
+    std::fs::create_dir(&empty).unwrap();
+    manager.housekeeping(NOW_MS);
+    assert_eq!(online(), 2);
+
+    std::fs::remove_dir_all(&file).unwrap();
+    std::fs::write(&file, "not a folder").unwrap();
+    let id = TopicId::random().unwrap();
+    let partitions = (0..3).collect();
+    let topic = NewLogs { name: &"t".into(), id, config: &Arc::default(), partitions };
+    for log in manager.get_or_create_all(&topic, NOW_MS).into_values() {
+        assert_eq!(log.unwrap().dir().path(), kept);
+    }
+}
+
+#[test]
 fn a_directory_is_used_by_one_broker_at_a_time_and_only_by_its_own() {
     let dir = folder();
     let own = LogManagerConfig { cluster_id: Uuid::random().ok(), ..config(&[dir.path()]) };
