@@ -227,7 +227,7 @@ impl Broker {
         background.spawn(registrar.run(registered, background.clone()));
         background.spawn(contact::watch(client.clone(), background.clone()));
         joining::take_up_duties(&parts, &client, &seen, &broker_epoch, &background);
-        housekeeping::start(&parts.replicas, &config.logs, &client, &background);
+        housekeeping::start(&parts.replicas, &config.logs, &background);
         parts.tiering.start(&background);
         joining::until_ready(&config, &coordinator, &parts.image, &broker_epoch).await?;
 

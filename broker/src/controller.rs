@@ -15,6 +15,7 @@
 pub mod campaign;
 pub(crate) mod config_markers;
 pub mod election;
+pub mod fitness;
 pub mod internal_topics;
 pub mod leaders;
 pub(crate) mod producer_ids;

@@ -11,6 +11,7 @@ mod bucket;
 mod clients;
 mod disks;
 mod groups;
+mod impairments;
 mod mirrors;
 mod server;
 mod share;
@@ -152,6 +153,7 @@ impl Pages for BrokerPages {
         let problems = self.parts.problems.sentences();
         let logs = self.parts.replicas.logs().problems();
         full.chain(logs)
+            .chain(impairments::warnings(&self.parts))
             .chain(troubles::slow_disks(&self.parts))
             .chain(self.connection_limits.iter().filter_map(SharedLimits::recent_refusal))
             .chain(self.parts.dynamic.at(&self.parts.image.load()).problem())
@@ -228,6 +230,7 @@ impl Figures {
         lags.truncate(METRICS_GROUP_SERIES_MAX);
         let mut gauges = gauges(pages);
         gauges.extend(disks::gauges(parts));
+        gauges.extend(impairments::gauges(parts));
         gauges.extend(transactions::gauges(parts));
         gauges.extend(share::gauges(parts));
         gauges.extend(bucket::gauges(parts));

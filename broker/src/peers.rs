@@ -1,12 +1,13 @@
 //! The one way to call another broker: a pool with one connection for each broker and [`Purpose`].
 //!
 //! `dialler` opens and authenticates the connections, and `catch_up` waits until the other brokers
-//! know a change of the metadata.
+//! know a change of the metadata. `ping` finds out which of them can be reached.
 
 mod catch_up;
 mod dialler;
+mod ping;
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,6 +36,7 @@ pub enum Purpose {
     Handlers,
     Markers,
     Mirrors,
+    Pings,
     Schemas,
     SchemasCatchUp,
     ShareState,
@@ -51,6 +53,7 @@ impl Purpose {
             Self::Handlers => "handlers",
             Self::Markers => "markers",
             Self::Mirrors => "mirrors",
+            Self::Pings => "pings",
             Self::Schemas | Self::SchemasCatchUp => "schemas",
             Self::ShareState => "share-state",
             Self::Verifier => "verifier",
@@ -69,6 +72,7 @@ struct Pool {
     dialler: Dialler,
     image: ImageHandle,
     slots: Mutex<HashMap<(Purpose, BrokerId), Slot>>,
+    answered: Mutex<BTreeSet<BrokerId>>,
 }
 
 #[derive(Default)]
@@ -94,7 +98,8 @@ struct Opened {
 impl Peers {
     /// Creates the pool, and returns the handle for [`Purpose::Admin`].
     pub fn new(dialler: Dialler, image: ImageHandle) -> Self {
-        let pool = Arc::new(Pool { dialler, image, slots: Mutex::default() });
+        let pool =
+            Arc::new(Pool { dialler, image, slots: Mutex::default(), answered: Mutex::default() });
         Self { pool, purpose: Purpose::Admin }
     }
 

@@ -23,6 +23,7 @@
 //! | `/brokers/directories/<id>` | [`BrokerDirectories`] |
 //! | `/brokers/logs/<id>-<page>` | [`LogReport`] |
 //! | `/brokers/logs/<id>-disks` | [`DiskReport`] |
+//! | `/brokers/logs/<id>-impairments` | [`ImpairmentReport`] |
 //! | `/brokers/configured/<id>` | none; see [`ConfigOverrides::marker_path`] |
 //! | `/brokers/topics/<topic>` | [`TopicAssignment`] |
 //! | `/brokers/topics/<topic>/partitions/<n>/state` | [`PartitionState`] |
@@ -53,6 +54,7 @@ mod adoption;
 mod brokers;
 mod configs;
 mod disks;
+mod impairments;
 mod logs;
 mod mirrors;
 mod quotas;
@@ -77,6 +79,7 @@ pub use brokers::{
 };
 pub use configs::{ConfigKind, ConfigOverrides};
 pub use disks::{DiskCondition, DiskReport, TroubledDisk};
+pub use impairments::{Condition, ImpairmentReport, Impairments, TroubledLink};
 pub use logs::{AwaitedLog, LogHistory, LogPosition, LogReport, ReportedLog};
 pub use mirrors::{CopiedAccess, MirrorLink, MirroredTopic, OwnedTopics, ProducerIdRange};
 pub use quotas::QuotaEntity;
@@ -523,6 +526,7 @@ pub enum TreePath {
     /// By broker and page number.
     LogReport(BrokerId, u32),
     DiskReport(BrokerId),
+    ImpairmentReport(BrokerId),
     /// See [`ConfigOverrides::marker_path`].
     ConfigMarker {
         kind: ConfigKind,
@@ -597,6 +601,7 @@ impl TreePath {
             ["brokers", "logs", name, "", ..] => {
                 let logs = LogReport::parse_name(name).map(|(id, page)| Self::LogReport(id, page));
                 logs.or_else(|| DiskReport::parse_name(name).map(Self::DiskReport))
+                    .or_else(|| ImpairmentReport::parse_name(name).map(Self::ImpairmentReport))
             }
             ["brokers", "topics", topic, "configured", "", ..] => {
                 Some(Self::ConfigMarker { kind: ConfigKind::Topics, name: topic.to_owned() })

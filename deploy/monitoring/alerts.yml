@@ -57,6 +57,13 @@ groups:
           severity: critical
         annotations:
           summary: "Coordinator {{ $labels.instance }} does not keep up with the others, and takes no clients"
+      - alert: OttlaBrokerImpaired
+        expr: ottla_broker_wrong_clock + ottla_broker_unreachable_brokers + ottla_broker_unreadable_replicas > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Broker {{ $labels.instance }} has a wrong clock, or cannot reach a broker or read a replica"
       - alert: OttlaDiskHung
         expr: ottla_broker_stalled_log_dirs > 0
         for: 30s

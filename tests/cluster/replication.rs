@@ -4,6 +4,7 @@ mod acknowledged;
 mod bad_disks;
 mod catching_up;
 mod good_copies;
+mod handovers;
 mod lost_coordinators;
 mod panics;
 mod pipeline;

@@ -169,8 +169,12 @@ def no_majority(cluster):
     for node in 1, 2:
         cluster.members[node].kill()
     yield {"OttlaCoordinatorsWithoutLeader", "OttlaBrokerWithoutCoordinator"}
+    # Without a majority, it stays registered.
+    cluster.brokers[3].kill()
+    yield {"OttlaBrokerImpaired"}
     for node in 1, 2:
         cluster.members[node].start()
+    cluster.brokers[3].start()
 
 
 def dead_coordinator(cluster):

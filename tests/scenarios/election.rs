@@ -7,6 +7,9 @@
 //! crash ID...       ends the brokers' registrations at the same time
 //! die ID...         brokers stop running, but their sessions live on
 //! disk STATE ID...  brokers report their disks: healthy, slow, recovering, stalled, hung, full
+//! clock STATE ID... brokers report their clocks: working, suspect, failed
+//! link STATE A>B... brokers A report their links to brokers B, with the same states
+//! unreadable ID     a broker reports that it cannot read its replica
 //! bounce ID...      brokers restart before the controller sees them missing
 //! leave ID...       brokers announce their shutdown
 //! isr ID,...        the leader writes this ISR
@@ -24,11 +27,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use ottla_broker::controller::election::{
-    ElectionDecision, ElectionRules, PartitionElection, Presence,
-};
+use ottla_broker::controller::election::{ElectionDecision, ElectionRules, PartitionElection};
+use ottla_broker::controller::fitness::Presence;
 use ottla_broker::controller::reassignment;
-use ottla_common::cluster_tree::{DiskCondition, PartitionAssignment};
+use ottla_common::cluster_tree::{Impairments, PartitionAssignment};
 use ottla_common::types::{BrokerEpoch, BrokerId, Zxid};
 use ottla_metadata::eligible::{InSyncAndEligible, eligible_after};
 use ottla_metadata::image::PartitionImage;
@@ -89,6 +91,18 @@ impl World {
                     self.brokers.get_mut(&ids(id)[0]).unwrap().disk = disk;
                 }
             }
+            ["clock", state, ref reporting @ ..] => {
+                for id in reporting {
+                    self.impairments(id).clock = serde_json::from_value(state.into()).unwrap();
+                }
+            }
+            ["link", state, ref links @ ..] => {
+                for (from, to) in links.iter().map(|link| link.split_once('>').unwrap()) {
+                    let condition = serde_json::from_value(state.into()).unwrap();
+                    self.impairments(from).links.insert(ids(to)[0], condition);
+                }
+            }
+            ["unreadable", id] => self.impairments(id).is_unreadable = true,
             ["isr", list] => self.set_isr(ids(list)),
             ["lost", id] => self.lose_log(ids(id)[0]),
             ["min", number] => {
@@ -115,6 +129,10 @@ impl World {
             _ => panic!("unknown command: {words:?}"),
         }
         self.control()
+    }
+
+    fn impairments(&mut self, id: &str) -> &mut Impairments {
+        &mut self.brokers.get_mut(&ids(id)[0]).unwrap().impairments
     }
 
     /// Runs the controller: first elections, then completed reassignments.
@@ -175,18 +193,13 @@ impl World {
 
     fn register(&mut self, broker: BrokerId) {
         self.zxid += 1;
-        let presence = Presence {
-            broker_epoch: BrokerEpoch(self.zxid),
-            is_leaving: false,
-            awaits_keys: false,
-            disk: DiskCondition::Healthy,
-        };
+        let presence = Presence { broker_epoch: BrokerEpoch(self.zxid), ..Presence::default() };
         self.dead.remove(&broker);
         self.brokers.insert(broker, presence);
     }
 
     fn situation(&self) -> PartitionElection<'_, impl Fn(BrokerId) -> Option<Presence>> {
-        PartitionElection::new(&self.partition, 1, |broker| self.brokers.get(&broker).copied())
+        PartitionElection::new(&self.partition, 1, |broker| self.brokers.get(&broker).cloned())
     }
 
     /// Writes an ISR as the leader does.

@@ -23,8 +23,9 @@ use tracing::{info, warn};
 
 use super::{AdminError, ClusterAdmin};
 use crate::controller::election::{
-    ElectionDecision, ElectionKind, ElectionRules, PartitionElection, Presence,
+    ElectionDecision, ElectionKind, ElectionRules, PartitionElection,
 };
+use crate::controller::fitness::Presence;
 use crate::controller::leaders::rules_of;
 use crate::controller::reassignment::{
     NoneInSync, assignment_op, cancelled, is_reassigning, reassigned_state, reassigned_to,

@@ -28,8 +28,11 @@ use crate::controller::campaign::Campaign;
 use crate::controller::config_markers::mark_configs;
 use crate::error::Error;
 use crate::handlers::shared::context::Parts;
+use crate::peers::Purpose;
+use crate::replication::background::clocks::ClockComparison;
 use crate::replication::background::directories::DirectoryRecord;
 use crate::replication::background::disk_watch::DiskWatch;
+use crate::replication::background::impairment_watch::ImpairmentWatch;
 use crate::replication::background::isr_changes::IsrKeeper;
 use crate::replication::background::log_audit::{AuditInputs, LogAudit};
 use crate::replication::background::resignation::{KeptLogs, Resignation};
@@ -161,6 +164,23 @@ pub(crate) fn take_up_duties(
         timeout_ms: parts.config.replication.log_dir_stall_timeout_ms,
     };
     disk_watch.start(background);
+    let impairment_watch = ImpairmentWatch {
+        client: client.clone(),
+        peers: parts.peers.for_purpose(Purpose::Pings),
+        broker_epoch: broker_epoch.clone(),
+        seen: seen.clone(),
+        replicas: parts.replicas.clone(),
+        session_timeout_ms: parts.config.coordinator.session_timeout_ms.into(),
+        found: parts.impairments.clone(),
+    };
+    background.spawn(impairment_watch.run(background.clone()));
+    let clocks = ClockComparison {
+        client: client.clone(),
+        peers: parts.peers.for_purpose(Purpose::Pings),
+        seen: seen.clone(),
+        clock: parts.replicas.logs().clock().clone(),
+    };
+    background.spawn(clocks.run(background.clone()));
     let campaign = Campaign {
         client: client.clone(),
         image: seen.clone(),

@@ -78,7 +78,7 @@ struct ControllerState {
     /// The next round decides them again.
     retry: BTreeSet<PartitionName>,
     recoveries: Recoveries,
-    /// Partitions whose preferred leaders have handed over because of their disks. They return as
+    /// Partitions whose preferred leaders have handed over to fitter replicas. They return as
     /// soon as they can, without waiting for the next balance.
     displaced: BTreeSet<PartitionName>,
 }
@@ -326,17 +326,13 @@ fn returning_leaders(
         let partition = scan.image.topic(topic).and_then(|topic| topic.partition(number));
         partition.map(|partition| partition.leader == partition.replicas.first().copied())
     };
-    // The image may not show a handover yet; the leader's disk is still unfit then.
-    let is_unfit = |topic: &str, number: i32| {
-        let topic = scan.image.topic(topic)?;
-        let preferred = *topic.partition(number)?.replicas.first()?;
-        Some(scan.image.disk_of(preferred, topic.id, number).is_unfit())
-    };
+    // The image may not show a handover yet; the partition is not settled then.
     displaced.retain(|(topic, number)| {
-        is_led_by_preferred(topic, *number) == Some(false) || is_unfit(topic, *number) == Some(true)
+        is_led_by_preferred(topic, *number) == Some(false)
+            || scan.is_settled(topic, *number) == Some(false)
     });
     let handovers = elections.iter().filter(|election| {
-        election.kind == ElectionKind::BetterDisk
+        matches!(election.kind, ElectionKind::Handover(_))
             && is_led_by_preferred(&election.topic, election.partition) == Some(true)
     });
     displaced.extend(handovers.map(|election| (election.topic.clone(), election.partition)));

@@ -18,21 +18,23 @@
 //! 5. A registration does not prove that a broker runs: its session outlives it. So members that
 //!    leave become eligible also if the rest is not a majority of the replicas. They stay so until
 //!    the leader, which commits nothing meanwhile, shows that it runs by clearing the ELR.
-//! 6. A leader whose disk hangs or is full hands over to an ISR member with a much better disk.
-//!    Such a replica leaves the ISR, unless `min.insync.replicas` needs it. Among equal candidates
-//!    for any election, those with such disks come last.
-//! 7. A broker that awaits the keys of an OAuth provider turns clients away. It comes after the
-//!    other candidates, and is not elected as the preferred leader.
+//! 6. A leader hands over to an ISR member that is clearly fitter: see [`fitness`](super::fitness).
+//!    If it has too few members to commit, it also hands over to a fitter eligible replica that
+//!    cannot reach it. Among the candidates of any election, the fitter ones come first.
+//! 7. A follower whose disk hangs or is full, or that cannot reach its leader, leaves the ISR if
+//!    enough members remain.
 //!
 //! With `eligible.leader.replicas.version` 0, no replica becomes eligible.
 //!
 //! Unless rule 3 finds an ISR member that has been running, the controller compares the replicas'
 //! logs before it writes the decision (`recoveries`).
 
-use ottla_common::cluster_tree::{DiskCondition, PartitionState};
-use ottla_common::types::{BrokerEpoch, BrokerId, TopicId};
+use ottla_common::cluster_tree::{Condition, DiskCondition, PartitionState};
+use ottla_common::types::BrokerId;
 use ottla_metadata::eligible::{InSyncAndEligible, eligible_after};
-use ottla_metadata::image::{MetadataImage, PartitionImage};
+use ottla_metadata::image::PartitionImage;
+
+use super::fitness::{Fitness, HandoverReason, Presence};
 
 /// The topic configs and features that elections depend on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,39 +53,14 @@ impl ElectionRules {
     }
 }
 
-/// The registration of a live broker.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Presence {
-    /// The zxid that created the registration, so it can be compared with the zxids of writes.
-    pub broker_epoch: BrokerEpoch,
-    /// Whether it is in controlled shutdown.
-    pub is_leaving: bool,
-    pub awaits_keys: bool,
-    /// Of the disk that holds its replica of the partition.
-    pub disk: DiskCondition,
-}
-
-impl Presence {
-    /// `None` if the broker is gone.
-    pub fn of(image: &MetadataImage, id: BrokerId, topic: TopicId, partition: i32) -> Option<Self> {
-        let (broker, disk) = (image.brokers.get(&id)?, image.disk_of(id, topic, partition));
-        Some(Self {
-            broker_epoch: broker.broker_epoch,
-            is_leaving: broker.shutting_down,
-            awaits_keys: broker.awaits_keys,
-            disk,
-        })
-    }
-}
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ElectionKind {
     /// Only the ISR or the eligible replicas change.
     Isr,
     /// An ISR member is elected.
     Clean,
-    /// An ISR member is elected because the leader's disk hangs or is full.
-    BetterDisk,
+    /// A fitter replica takes over from a leader that still runs.
+    Handover(HandoverReason),
     /// An eligible leader replica is elected: it is outside the ISR but has all committed records.
     Eligible,
     /// The replica with the most complete log is elected, after the logs were compared.
@@ -119,13 +96,17 @@ impl<'a, P: Fn(BrokerId) -> Option<Presence>> PartitionElection<'a, P> {
     /// Whether no change is needed, whatever the topic's configs say. Cheap: most partitions stop
     /// here.
     pub fn is_settled(&self) -> bool {
-        let PartitionImage { leader, isr, elr, .. } = self.partition;
+        let PartitionImage { replicas, leader, isr, elr, .. } = self.partition;
         let member = |broker: &BrokerId| {
             self.stays_in_sync(*broker)
                 && self.is_replica(*broker)
                 && !self.disk(*broker).is_failing()
         };
-        elr.is_empty() && leader.is_some_and(|l| isr.contains(&l)) && isr.iter().all(member)
+        let mut live = replicas.iter().filter_map(|broker| (self.presence)(*broker));
+        elr.is_empty()
+            && leader.is_some_and(|l| isr.contains(&l))
+            && isr.iter().all(member)
+            && !live.any(|presence| presence.impairments.has_failure())
     }
 
     /// Applies the rules. Returns the new state, or `None` if nothing needs to change.
@@ -139,12 +120,12 @@ impl<'a, P: Fn(BrokerId) -> Option<Presence>> PartitionElection<'a, P> {
     /// The state with the preferred leader elected, or `None` if it leads already or cannot lead.
     pub fn prefer(&self) -> Option<ElectionDecision> {
         let preferred = *self.partition.replicas.first()?;
+        // Without a leader, the logs may have to be compared first.
+        let leader = self.partition.leader.filter(|leader| *leader != preferred)?;
         let can_lead = self.is_available(preferred)
             && self.partition.isr.contains(&preferred)
-            && !self.disk(preferred).is_unfit()
-            && !self.awaits_keys(preferred);
-        // Without a leader, the logs may have to be compared first.
-        if !can_lead || self.partition.leader.is_none_or(|leader| leader == preferred) {
+            && self.fitness(preferred).may_replace(self.fitness(leader));
+        if !can_lead {
             return None;
         }
         let isr = self.partition.isr.clone();
@@ -169,11 +150,8 @@ impl<'a, P: Fn(BrokerId) -> Option<Presence>> PartitionElection<'a, P> {
             let elr = self.eligible(&in_sync, rules);
             return Some(self.decision(ElectionKind::Clean, Some(next), in_sync, elr));
         }
-        let is_better = |b| in_sync.contains(&b) && self.disk(leader).yields_to(self.disk(b));
-        if let Some(next) = self.first_replica(is_better) {
-            let kept = self.without_failing(in_sync, next, rules);
-            let elr = self.eligible(&kept, rules);
-            return Some(self.decision(ElectionKind::BetterDisk, Some(next), kept, elr));
+        if let Some(decision) = self.hand_over(leader, in_sync, rules) {
+            return Some(decision);
         }
         let kept = self.members(|b| b == leader || self.stays_in_sync(b));
         let kept = self.without_failing(kept, leader, rules);
@@ -184,7 +162,30 @@ impl<'a, P: Fn(BrokerId) -> Option<Presence>> PartitionElection<'a, P> {
         Some(self.decision(ElectionKind::Isr, Some(leader), kept, elr))
     }
 
-    /// `isr` without the followers whose disks hold up the leader, if enough members remain.
+    /// Rule 6.
+    fn hand_over(
+        &self,
+        leader: BrokerId,
+        in_sync: Vec<BrokerId>,
+        rules: ElectionRules,
+    ) -> Option<ElectionDecision> {
+        let own = self.fitness(leader);
+        let reason = |candidate| own.yields_to(self.fitness(candidate));
+        let is_locked_out = |broker| {
+            in_sync.len() < self.needed(rules)
+                && self.partition.elr.contains(&broker)
+                && self.stays_in_sync(broker)
+                && self.link(broker, leader) == Condition::Failed
+        };
+        let member = self.first_replica(|b| in_sync.contains(&b) && reason(b).is_some());
+        let eligible = || self.first_replica(|b| is_locked_out(b) && reason(b).is_some());
+        let next = member.or_else(eligible)?;
+        let isr = member.map_or(vec![next], |next| self.without_failing(in_sync, next, rules));
+        let elr = self.eligible(&isr, rules);
+        Some(self.decision(ElectionKind::Handover(reason(next)?), Some(next), isr, elr))
+    }
+
+    /// `isr` without the followers that hold up the leader, if enough members remain (rule 7).
     fn without_failing(
         &self,
         isr: Vec<BrokerId>,
@@ -193,8 +194,17 @@ impl<'a, P: Fn(BrokerId) -> Option<Presence>> PartitionElection<'a, P> {
     ) -> Vec<BrokerId> {
         let mut rest = isr.clone();
         rest.retain(|broker| !self.disk(*broker).yields_to(self.disk(leader)));
-        let needed = rules.min_insync_replicas.min(self.partition.replicas.len());
-        if rest.len() >= needed { rest } else { isr }
+        // A leader that no majority reaches may be dead, and its followers are then needed.
+        let reaching = isr.iter().filter(|id| self.link(**id, leader) == Condition::Working);
+        if reaching.count() > isr.len() / 2 {
+            rest.retain(|broker| self.link(*broker, leader) != Condition::Failed);
+        }
+        if rest.len() >= self.needed(rules) { rest } else { isr }
+    }
+
+    /// The smallest ISR that commits.
+    fn needed(&self, rules: ElectionRules) -> usize {
+        rules.min_insync_replicas.min(self.partition.replicas.len())
     }
 
     fn elect(&self, rules: ElectionRules) -> Option<ElectionDecision> {
@@ -270,14 +280,18 @@ impl<'a, P: Fn(BrokerId) -> Option<Presence>> PartitionElection<'a, P> {
         isr.filter(|broker| self.is_replica(*broker) && condition(*broker)).collect()
     }
 
-    /// In replica order, but those that await keys later, and those on unfit disks last.
+    /// The fittest, and of those the first in replica order.
     fn first_replica(&self, condition: impl Fn(BrokerId) -> bool) -> Option<BrokerId> {
         let candidates = self.partition.replicas.iter().copied().filter(|id| condition(*id));
-        candidates.min_by_key(|broker| (self.disk(*broker).is_unfit(), self.awaits_keys(*broker)))
+        candidates.min_by_key(|broker| self.fitness(*broker).rank())
     }
 
-    fn awaits_keys(&self, broker: BrokerId) -> bool {
-        (self.presence)(broker).is_some_and(|presence| presence.awaits_keys)
+    fn fitness(&self, broker: BrokerId) -> Fitness {
+        Fitness::of(broker, &self.partition.replicas, &self.presence)
+    }
+
+    fn link(&self, from: BrokerId, to: BrokerId) -> Condition {
+        (self.presence)(from).map(|presence| presence.impairments.link_to(to)).unwrap_or_default()
     }
 
     fn disk(&self, broker: BrokerId) -> DiskCondition {

@@ -17,7 +17,8 @@ use ottla_metadata::config::BrokerConfig;
 use ottla_metadata::dynamic_config::topic_config;
 use ottla_metadata::image::{MetadataImage, Overrides, TopicChange, TopicImage};
 
-use super::election::{ElectionDecision, ElectionKind, ElectionRules, PartitionElection, Presence};
+use super::election::{ElectionDecision, ElectionKind, ElectionRules, PartitionElection};
+use super::fitness::Presence;
 use super::reassignment::{assignment_op, finished, reassigned_state, state_op};
 use super::writes::{TreeChange, broker_epoch_check, topic_check};
 
@@ -70,6 +71,13 @@ impl PartitionScan<'_> {
         let election =
             PartitionElection::new(topic.partition(number)?, self.controller_epoch, presence);
         Some(election_of(topic, number, election.prefer()?))
+    }
+
+    pub(super) fn is_settled(&self, topic: &str, number: i32) -> Option<bool> {
+        let topic = self.image.topic(topic)?;
+        let presence = self.presence(topic.id, number);
+        let partition = topic.partition(number)?;
+        Some(PartitionElection::new(partition, self.controller_epoch, presence).is_settled())
     }
 
     /// One change per topic that completes its finished reassignments. Skips topics in `elections`,

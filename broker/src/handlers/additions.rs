@@ -6,6 +6,7 @@ mod catch_up;
 mod history;
 mod mirror;
 mod mirror_peer;
+mod ping;
 mod purge;
 mod registry_log;
 mod roles;
@@ -27,6 +28,7 @@ pub(super) fn describe_cluster(context: Context, request: DescribeClusterRequest
         Some(OwnRequest::MirrorPeer) => mirror_peer::handle(context, &request),
         Some(OwnRequest::RegistryLog) => registry_log::handle(context, &request),
         Some(OwnRequest::CatchUp) => catch_up::handle(context, request),
+        Some(OwnRequest::Ping) => ping::handle(&context),
         Some(OwnRequest::History) => history::handle(context, request),
         Some(OwnRequest::Traffic) => traffic::handle(&context, &request),
         Some(OwnRequest::Bucket) => bucket::handle(&context, &request),

@@ -20,6 +20,8 @@ pub(crate) enum LoadError {
     Read(ErrorCode),
     #[error("damaged batch at offset {offset}: {error}")]
     Batch { offset: i64, error: BatchError },
+    #[error("the task failed: {0}")]
+    Task(#[from] tokio::task::JoinError),
     /// The shard closed while it loaded.
     #[error("the shard is closed")]
     Closed,

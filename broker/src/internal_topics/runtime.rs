@@ -23,14 +23,21 @@ use parking_lot::RwLock;
 use tokio::sync::Semaphore;
 use tracing::{error, info};
 
-use super::loader::{LoadError, load};
+use super::loader::{LoadError, Loaded, load};
 use super::replies::{DelayedReply, UncommittedReply};
 use super::shard::{Shard, TurnContext};
-use crate::replication::partition::TransactionMarker;
+use crate::replication::partition::{Partition, TransactionMarker};
 use crate::replication::replica_manager::ReplicaManager;
 
 /// Delay before a failed load is repeated.
 const LOAD_RETRY: Duration = Duration::from_secs(1);
+
+/// After this many failed loads the replica counts as unreadable, and another one may take over.
+const LOAD_ATTEMPTS: u32 = 3;
+
+/// The first and the longest delay before a follower checks whether its replica loads again.
+const TRIAL_DELAY_MIN: Duration = Duration::from_secs(10);
+const TRIAL_DELAY_MAX: Duration = Duration::from_secs(600);
 
 /// Concurrent loads: each reads a whole partition.
 const LOADS_MAX: usize = 4;
@@ -160,8 +167,10 @@ impl<M: StateMachine> Runtime<M> {
     }
 
     pub fn now(&self) -> Now {
-        let (monotonic_ms, wall_time_ms) = (self.clock.monotonic_ms(), self.clock.wall_time_ms());
-        let is_clock_trusted = self.replicas.logs().clock().is_trusted();
+        let monotonic_ms = self.clock.monotonic_ms();
+        let trusted = self.replicas.logs().clock();
+        let wall_time_ms = trusted.corrected_time_ms().unwrap_or_else(|| self.clock.wall_time_ms());
+        let is_clock_trusted = trusted.is_trusted();
         Now { monotonic_ms, wall_time_ms, is_clock_trusted }
     }
 
@@ -274,7 +283,18 @@ impl<M: StateMachine> Runtime<M> {
     async fn serve(self: Arc<Self>, number: i32, shard: Arc<Shard<M>>, shutdown: Shutdown) {
         // Timers run from the end of the load, which may be long before this task runs again.
         let mut checked_ms = self.clock.monotonic_ms();
-        while !self.load(number, &shard).await {
+        for attempt in 1.. {
+            let Err(error) = self.load(number, &shard).await else { break };
+            if shard.is_closed() {
+                return self.try_as_follower(&shard.partition, &shutdown).await;
+            }
+            if attempt <= LOAD_ATTEMPTS {
+                let partition = shard.partition.topic_partition();
+                error!(%partition, %error, "cannot load a shard; trying again");
+            }
+            if attempt >= LOAD_ATTEMPTS {
+                note_failure(&shard.partition, &error);
+            }
             tokio::select! {
                 () = shutdown.stopped() => return,
                 () = tokio::time::sleep(LOAD_RETRY) => {}
@@ -308,9 +328,8 @@ impl<M: StateMachine> Runtime<M> {
         }
     }
 
-    /// Loads a shard. Returns false if the load has to be repeated.
-    async fn load(self: &Arc<Self>, number: i32, shard: &Arc<Shard<M>>) -> bool {
-        let Ok(_permit) = self.loads.acquire().await else { return true };
+    async fn load(self: &Arc<Self>, number: i32, shard: &Arc<Shard<M>>) -> Result<(), LoadError> {
+        let _permit = self.loads.acquire().await.map_err(|_| LoadError::Closed)?;
         let began_ms = self.clock.monotonic_ms();
         let (runtime, loading) = (self.clone(), shard.clone());
         let loaded = tasks::spawn_blocking(move || {
@@ -321,25 +340,48 @@ impl<M: StateMachine> Runtime<M> {
             loading.activate(machine, loaded.end_offset, &runtime.turn_context());
             Ok::<_, LoadError>(loaded)
         });
+        let Loaded { records, end_offset } = loaded.await??;
+        shard.partition.replica().set_load_failure(None);
         let partition = shard.partition.topic_partition();
-        match loaded.await {
-            Ok(Ok(loaded)) => {
-                let took_ms = self.clock.monotonic_ms().saturating_sub(began_ms);
-                let (records, end_offset) = (loaded.records, loaded.end_offset);
-                tracing::debug!(%partition, records, end_offset, took_ms, "shard loaded");
-                true
+        let took_ms = self.clock.monotonic_ms().saturating_sub(began_ms);
+        tracing::debug!(%partition, records, end_offset, took_ms, "shard loaded");
+        Ok(())
+    }
+
+    /// Repeats a load that has failed after its leadership has ended, and discards the result. The
+    /// cause may pass, and the replica would otherwise never lead again.
+    async fn try_as_follower(self: &Arc<Self>, partition: &Arc<Partition>, shutdown: &Shutdown) {
+        let number = partition.topic_partition().partition;
+        let mut delay = TRIAL_DELAY_MIN;
+        while partition.replica().load_failure().is_some() {
+            tokio::select! {
+                () = shutdown.stopped() => return,
+                () = tokio::time::sleep(delay) => delay = (delay * 2).min(TRIAL_DELAY_MAX),
             }
-            Ok(Err(LoadError::Closed)) => true,
-            Ok(Err(error)) => {
-                error!(%partition, %error, "cannot load a shard; trying again");
-                shard.is_closed()
+            let held = self.replicas.partition(self.settings.topic, number);
+            if !held.is_ok_and(|held| Arc::ptr_eq(&held, partition)) || partition.is_leader() {
+                return;
             }
-            Err(error) => {
-                error!(%partition, %error, "the task that loads a shard failed; trying again");
-                shard.is_closed()
+            let (runtime, tried, shutdown) = (self.clone(), partition.clone(), shutdown.clone());
+            let _permit = self.loads.acquire().await;
+            let trial = tasks::spawn_blocking(move || {
+                let mut machine = (runtime.new_machine)(number);
+                let is_wanted = || !shutdown.is_stopping();
+                load(&mut machine, &tried, runtime.settings.load_buffer_size, is_wanted)
+            });
+            if matches!(trial.await, Ok(Ok(_))) {
+                info!(partition = %partition.topic_partition(), "the replica can be loaded again");
+                partition.replica().set_load_failure(None);
             }
         }
     }
+}
+
+fn note_failure(partition: &Partition, error: &LoadError) {
+    if let LoadError::Batch { offset, .. } = error {
+        partition.log().note_damage_at(*offset);
+    }
+    partition.replica().set_load_failure(Some(error.to_string()));
 }
 
 fn topic_changes(old: &MetadataImage, new: &MetadataImage) -> TopicChanges {

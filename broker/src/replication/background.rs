@@ -3,13 +3,18 @@
 //! - [`isr_changes`] writes the leaders' ISR changes to the coordinator.
 //! - [`resignation`] removes this broker from the ISRs of partitions whose records it has lost,
 //!   which it detects with the record of its [`directories`].
-//! - [`disk_watch`] reports disks that hang or are full to the controller.
+//! - [`disk_watch`] reports disks that hang or are full to the controller, and
+//!   [`impairment_watch`] what else makes this broker a poor leader. Both use `reports`.
+//! - [`clocks`] compares this machine's clock with the others.
 //! - [`log_audit`] compares the logs with the tree.
 //! - [`housekeeping`] runs the periodic work on the logs.
 
+pub(crate) mod clocks;
 pub(crate) mod directories;
 pub(crate) mod disk_watch;
 pub(crate) mod housekeeping;
+pub(crate) mod impairment_watch;
 pub(crate) mod isr_changes;
 pub(crate) mod log_audit;
+mod reports;
 pub mod resignation;

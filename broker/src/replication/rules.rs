@@ -6,9 +6,11 @@
 //!   are in sync.
 //! - [`divergence`] finds the offset from which two logs differ.
 //! - [`pipeline`] decides when fetches and responses are sent, and which records continue a log.
+//! - [`conditions`] decides when a clock, or a link to another broker, has failed.
 //! - `ownership` decides whether a log may be given up.
 //! - [`read_replica`] sends consumers to a follower in their rack.
 
+pub mod conditions;
 pub mod divergence;
 pub(crate) mod high_watermark;
 pub mod leadership;

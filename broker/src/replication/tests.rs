@@ -1,5 +1,6 @@
 //! Tests of partitions and the replica manager with real logs.
 
+mod clocks;
 mod cold_reads;
 mod rejoining;
 mod retries;

@@ -12,6 +12,7 @@ pub mod judge;
 pub(crate) mod open_files;
 pub mod page_cache;
 pub(crate) mod parallel;
+pub mod probation;
 pub(crate) mod reserve;
 pub mod sync_times;
 pub(crate) mod trash;

@@ -20,6 +20,7 @@
 
 pub(crate) mod append_validation;
 pub(crate) mod cleaning_state;
+mod damage;
 pub(crate) mod deleted_files;
 pub(crate) mod flush_request;
 pub(crate) mod folder;

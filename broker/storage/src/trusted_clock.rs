@@ -1,23 +1,26 @@
-//! Decides whether this machine's clock may be used to delete data by its age.
+//! Decides whether this machine's clock may be used to delete data by its age, and supplies the
+//! cluster's time for timestamps while it is wrong.
 //!
 //! One wrong clock must not delete what the rest of the cluster keeps. Records beyond
 //! `retention.ms`, tombstones, producer IDs and group offsets are removed only while this machine's
 //! clock
-//! - agrees with most clocks that the broker knows, including its own: it asks a coordinator every
-//!   few seconds for that coordinator's clock and those of its other brokers; and
+//! - agrees with most clocks that the broker knows, including its own: it asks other brokers and
+//!   a coordinator every few seconds; and
 //! - has not jumped. A jump shows against the monotonic clock at once, also if all processes share
 //!   a machine and there is nothing to compare with. The clock is trusted again when it jumps back,
 //!   when the other clocks had shown the new time before the jump (so correcting a wrong clock
 //!   costs nothing), or when the new time has held for [`CLOCK_JUMP_HOLD_MS`].
 //!
 //! This does not detect a clock that was wrong when the broker started and that no other clock
-//! contradicts, most clocks being wrong in the same way, or wrong timestamps of records, set by
-//! their producers or by a leader whose clock was behind (`LogAppendTime`). When all clocks of a
-//! cluster are corrected together, deletion by age pauses for [`CLOCK_JUMP_HOLD_MS`] and then uses
-//! the new time. Operators who want to keep more have until then to raise `retention.ms`.
+//! contradicts, most clocks being wrong in the same way, or wrong timestamps from producers. When
+//! all clocks of a cluster are corrected together, deletion by age pauses for
+//! [`CLOCK_JUMP_HOLD_MS`] and then uses the new time. Operators who want to keep more have until
+//! then to raise `retention.ms`.
 //!
 //! Deletion by size, DeleteRecords and the deletion of topics do not depend on clocks. When a
 //! segment rolls does not matter either: at worst it rolls early, or is kept longer.
+
+use std::sync::atomic::{AtomicI64, Ordering};
 
 use ottla_common::clock::Clock;
 use parking_lot::Mutex;
@@ -25,11 +28,15 @@ use tracing::{info, warn};
 
 use crate::limits::{CLOCK_DIFFERENCE_MAX_MS, CLOCK_JUMP_HOLD_MS, CLOCK_WARNING_INTERVAL_MS};
 
+const NO_MAJORITY: i64 = i64::MIN;
+
 /// This machine's clock, and what others show. Shared by everything that deletes by age.
 #[derive(Debug)]
 pub struct TrustedClock {
     clock: Clock,
     state: Mutex<State>,
+    /// [`State::majority_ms`] at the last comparison, so that appends need no lock.
+    majority_ms: AtomicI64,
 }
 
 /// All times are wall time minus this machine's monotonic time. This difference is constant as long
@@ -81,7 +88,7 @@ impl TrustedClock {
             jump: None,
             warned_at_ms: None,
         };
-        Self { clock, state: Mutex::new(state) }
+        Self { clock, state: Mutex::new(state), majority_ms: AtomicI64::new(NO_MAJORITY) }
     }
 
     /// A clock that is not trusted before the first comparison.
@@ -112,6 +119,27 @@ impl TrustedClock {
             state.others_ms = state.heard_ms.clone();
         }
         state.awaits_comparison = false;
+        self.majority_ms.store(state.majority_ms().unwrap_or(NO_MAJORITY), Ordering::Relaxed);
+    }
+
+    /// The time of most clocks, if this one shows another.
+    pub fn corrected_time_ms(&self) -> Option<i64> {
+        let majority_ms = self.majority_ms.load(Ordering::Relaxed);
+        let time_ms = majority_ms.saturating_add_unsigned(self.clock.monotonic_ms());
+        let is_wrong = majority_ms != NO_MAJORITY && !agree(time_ms, self.clock.wall_time_ms());
+        is_wrong.then_some(time_ms)
+    }
+
+    /// The time for the timestamps of records.
+    pub fn time_ms(&self) -> i64 {
+        self.corrected_time_ms().unwrap_or_else(|| self.clock.wall_time_ms())
+    }
+
+    /// How far this clock is ahead of those that differ from it, unless most agree with it.
+    pub fn disagreement_ms(&self) -> Option<i64> {
+        let own_ms = difference(self.clock.wall_time_ms(), self.clock.monotonic_ms());
+        let heard_ms = &self.state.lock().heard_ms;
+        (!is_majority(own_ms, heard_ms)).then(|| ahead_of(own_ms, heard_ms))
     }
 }
 
@@ -144,6 +172,18 @@ impl State {
         }
         let (others, ahead_ms) = (self.others_ms.len(), ahead_of(own_ms, &self.others_ms));
         (!is_majority(own_ms, &self.others_ms)).then_some(Doubt::Disagrees { ahead_ms, others })
+    }
+
+    /// What most clocks show. A clock that has jumped away from the others votes with its old time.
+    fn majority_ms(&self) -> Option<i64> {
+        self.heard_ms.first()?;
+        let mut own = self.jump.map(|jump| jump.to_ms).into_iter().chain([self.own_ms]);
+        let outvotes_all = |time_ms: &i64| {
+            let agreeing = self.heard_ms.iter().filter(|other_ms| agree(*time_ms, **other_ms));
+            2 * agreeing.count() > self.heard_ms.len() + 1
+        };
+        own.find(|own_ms| is_majority(*own_ms, &self.heard_ms))
+            .or_else(|| self.heard_ms.iter().copied().find(outvotes_all))
     }
 
     fn accept(&mut self, own_ms: i64) {
@@ -192,9 +232,10 @@ fn is_majority(own_ms: i64, others_ms: &[i64]) -> bool {
     2 * agreeing > others_ms.len() + 1
 }
 
-/// How far this clock is ahead of the median of the others; negative if it is behind.
+/// How far this clock is ahead of the median of those that differ; negative if it is behind.
 fn ahead_of(own_ms: i64, others_ms: &[i64]) -> i64 {
     let mut sorted = others_ms.to_vec();
+    sorted.retain(|other_ms| !agree(own_ms, *other_ms));
     sorted.sort_unstable();
     sorted.get(sorted.len() / 2).map_or(0, |median_ms| own_ms.saturating_sub(*median_ms))
 }
@@ -272,6 +313,30 @@ mod tests {
         assert!(!clock.is_trusted());
         clock.compare(&[NOW_MS]);
         assert!(clock.is_trusted());
+    }
+
+    #[test]
+    fn timestamps_follow_the_other_clocks_from_the_moment_of_a_jump() {
+        let (time, clock) = machine();
+        clock.compare(&[NOW_MS + 40]);
+        assert_eq!((clock.corrected_time_ms(), clock.disagreement_ms()), (None, None));
+        time.set_wall_time_ms(NOW_MS + TEN_DAYS_MS);
+        time.advance(1_000);
+        assert_eq!(clock.time_ms(), NOW_MS + 1_000);
+        clock.compare(&[NOW_MS + 1_000]);
+        assert_eq!((clock.time_ms(), clock.disagreement_ms()), (NOW_MS + 1_000, Some(TEN_DAYS_MS)));
+        clock.compare(&[NOW_MS + TEN_DAYS_MS]);
+        assert_eq!((clock.corrected_time_ms(), clock.disagreement_ms()), (None, None));
+    }
+
+    #[test]
+    fn a_clock_that_was_wrong_from_the_start_is_corrected_only_by_a_majority() {
+        let (_, clock) = machine();
+        let right_ms = NOW_MS + TEN_DAYS_MS;
+        clock.compare(&[right_ms]);
+        assert_eq!((clock.time_ms(), clock.disagreement_ms()), (NOW_MS, Some(-TEN_DAYS_MS)));
+        clock.compare(&[right_ms; 2]);
+        assert_eq!(clock.time_ms(), right_ms);
     }
 
     /// Both clocks run while a machine is suspended.

@@ -39,6 +39,9 @@ pub struct HistoryReport {
     pub dirs: Vec<DirReport>,
     /// Some of the broker's replicas that it cannot open or read, as topic and partition.
     pub unusable: Vec<(String, i32)>,
+    /// If the broker's clock is wrong: how far it is ahead of the others.
+    pub clock_ahead_ms: Option<i64>,
+    pub unreachable: Vec<UnreachableBroker>,
     /// Whether a listener has no key of its OAuth provider, so that no token logs in there.
     pub lacks_oauth_keys: bool,
     /// The number of syncs of all log directories, and the sum of their durations.
@@ -49,6 +52,26 @@ pub struct HistoryReport {
     pub warnings: Vec<String>,
     /// The members that are silent or stalled; `None` if that was not asked, or none answers.
     pub coordinators: Option<Vec<CoordinatorReport>>,
+}
+
+/// Words for [`HistoryReport::clock_ahead_ms`], to follow "the clock is".
+pub fn clock_difference(ahead_ms: i64) -> String {
+    let minutes = (ahead_ms.unsigned_abs() + 30_000) / 60_000;
+    let amount = match minutes {
+        ..120 => format!("{minutes} minutes"),
+        120..2_880 => format!("{} hours", (minutes + 30) / 60),
+        2_880.. => format!("{} days", (minutes + 720) / 1_440),
+    };
+    let side = if ahead_ms < 0 { "behind" } else { "ahead of" };
+    format!("{amount} {side} other clocks of the cluster")
+}
+
+/// A registered broker that the reporting one cannot reach.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct UnreachableBroker {
+    pub broker: i32,
+    pub reason: String,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

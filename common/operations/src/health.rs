@@ -10,7 +10,9 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use ottla_common::kafka_client::ClientError;
 use ottla_common::types::{BrokerId, TopicPartition};
-use ottla_diagnostics::report::{CoordinatorReport, DirReport, HistoryQuery, HistoryReport};
+use ottla_diagnostics::report::{
+    CoordinatorReport, DirReport, HistoryQuery, HistoryReport, clock_difference,
+};
 use ottla_diagnostics::wire;
 use ottla_protocol::messages::metadata::{MetadataRequest, MetadataResponse};
 use ottla_protocol::metadata_age;
@@ -35,6 +37,8 @@ pub enum HealthProblem {
     DiskFull { broker: BrokerId, path: String },
     DiskOffline { broker: BrokerId, path: String },
     Unusable { broker: BrokerId, partition: TopicPartition },
+    BrokenLink { from: BrokerId, to: BrokerId, reason: String },
+    WrongClock { broker: BrokerId, ahead_ms: i64 },
     NoOauthKeys(BrokerId),
     NoController,
     Offline(TopicPartition),
@@ -57,6 +61,8 @@ impl HealthProblem {
             Self::DiskFull { .. } => "disk_full",
             Self::DiskOffline { .. } => "disk_offline",
             Self::Unusable { .. } => "replica_unusable",
+            Self::BrokenLink { .. } => "broken_link",
+            Self::WrongClock { .. } => "wrong_clock",
             Self::NoOauthKeys(_) => "no_oauth_keys",
             Self::NoController => "no_controller",
             Self::Offline(_) => "offline",
@@ -96,6 +102,12 @@ impl fmt::Display for HealthProblem {
             Self::Unusable { broker, partition } => {
                 write!(f, "broker {broker} cannot read {partition}; its /health says why")
             }
+            Self::BrokenLink { from, to, reason } => {
+                write!(f, "broker {from} cannot reach broker {to}: {reason}")
+            }
+            Self::WrongClock { broker, ahead_ms } => {
+                write!(f, "the clock of broker {broker} is {}", clock_difference(*ahead_ms))
+            }
             Self::NoOauthKeys(broker) => write!(
                 f,
                 "broker {broker} lacks the OAuth provider's keys, so no token can log in there"
@@ -132,11 +144,32 @@ pub struct HealthReport {
 struct View {
     metadata: MetadataResponse,
     is_cut_off: bool,
-    lacks_oauth_keys: bool,
-    /// Empty if the broker does not say, or not to this client.
-    dirs: Vec<DirReport>,
-    /// Likewise.
-    unusable: Vec<(String, i32)>,
+    /// Without what the broker does not say, or not to this client.
+    history: HistoryReport,
+}
+
+impl View {
+    /// What the broker says about itself.
+    fn problems(&self, broker: BrokerId) -> Vec<HealthProblem> {
+        let history = &self.history;
+        let disks = history.dirs.iter().filter_map(|dir| disk_problem(broker, dir));
+        let mut problems: Vec<HealthProblem> = disks.collect();
+        for (topic, number) in &history.unusable {
+            let partition = TopicPartition::new(topic.as_str(), *number);
+            problems.push(HealthProblem::Unusable { broker, partition });
+        }
+        problems.extend(self.is_cut_off.then_some(HealthProblem::CutOff(broker)));
+        problems.extend(history.unreachable.iter().map(|link| HealthProblem::BrokenLink {
+            from: broker,
+            to: BrokerId(link.broker),
+            reason: link.reason.clone(),
+        }));
+        if let Some(ahead_ms) = history.clock_ahead_ms {
+            problems.push(HealthProblem::WrongClock { broker, ahead_ms });
+        }
+        problems.extend(history.lacks_oauth_keys.then_some(HealthProblem::NoOauthKeys(broker)));
+        problems
+    }
 }
 
 impl HealthReport {
@@ -183,16 +216,9 @@ impl HealthReport {
         let (mut of_brokers, mut partitions) = (Vec::new(), 0);
         for (broker, view) in views {
             match view {
-                Ok(View { metadata, is_cut_off, lacks_oauth_keys, dirs, unusable }) => {
-                    of_brokers.extend(dirs.iter().filter_map(|dir| disk_problem(*broker, dir)));
-                    of_brokers.extend(unusable.iter().map(|(topic, number)| {
-                        let partition = TopicPartition::new(topic.as_str(), *number);
-                        HealthProblem::Unusable { broker: *broker, partition }
-                    }));
-                    of_brokers.extend(is_cut_off.then_some(HealthProblem::CutOff(*broker)));
-                    of_brokers
-                        .extend(lacks_oauth_keys.then_some(HealthProblem::NoOauthKeys(*broker)));
-                    partitions = partitions.max(findings.add(metadata));
+                Ok(view) => {
+                    of_brokers.extend(view.problems(*broker));
+                    partitions = partitions.max(findings.add(&view.metadata));
                 }
                 Err(reason) => {
                     let reason = reason.clone();
@@ -230,15 +256,8 @@ async fn view_of(admin: &Admin, broker: BrokerId) -> Result<View, ClientError> {
     let all = MetadataRequest { topics: None, ..MetadataRequest::default() };
     let metadata = connection.send(&all).await?;
     let cluster = connection.send(&wire::request(&HistoryQuery::default())).await?;
-    let HistoryReport { dirs, unusable, lacks_oauth_keys, .. } =
-        wire::report(&cluster).unwrap_or_default();
-    Ok(View {
-        metadata,
-        is_cut_off: metadata_age::get(&cluster).is_some(),
-        lacks_oauth_keys,
-        dirs,
-        unusable,
-    })
+    let history = wire::report(&cluster).unwrap_or_default();
+    Ok(View { metadata, is_cut_off: metadata_age::get(&cluster).is_some(), history })
 }
 
 fn disk_problem(broker: BrokerId, dir: &DirReport) -> Option<HealthProblem> {
@@ -321,13 +340,7 @@ mod tests {
             topics: topics.iter().map(topic).collect(),
             ..Default::default()
         };
-        Ok(View {
-            metadata,
-            is_cut_off: false,
-            lacks_oauth_keys: false,
-            dirs: Vec::new(),
-            unusable: Vec::new(),
-        })
+        Ok(View { metadata, is_cut_off: false, history: HistoryReport::default() })
     }
 
     fn problems(views: Vec<Result<View, String>>, moving: &[OngoingReassignment]) -> Vec<String> {

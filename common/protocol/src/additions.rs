@@ -22,6 +22,7 @@ pub const METADATA_AGE_TAG: u32 = 10_000;
 pub const OPEN_LISTENERS_TAG: u32 = 10_000;
 pub const TRAFFIC_TAG: u32 = 10_001;
 pub const CATCH_UP_TAG: u32 = 10_003;
+pub const PING_TAG: u32 = 10_004;
 pub const HISTORY_TAG: u32 = 10_020;
 pub const ROLES_TAG: u32 = 10_048;
 pub const REGISTRY_LOG_TAG: u32 = 10_081;
@@ -87,6 +88,8 @@ pub enum OwnRequest {
     RegistryLog,
     /// A zxid. The broker answers the carrier once its metadata includes that change.
     CatchUp,
+    /// Empty, and the broker's wall time.
+    Ping,
     /// `HistoryQuery` and `HistoryReport`. The report has only what the client may describe.
     History,
     /// Empty, and `TrafficReport`. Needs Describe on the cluster.
@@ -112,11 +115,12 @@ enum Sender {
 
 /// The request, its carrier, its tag and its sender. If a carrier has several of these tags, the
 /// first row counts.
-const OWN_REQUESTS: [(OwnRequest, ApiKey, u32, Sender); 10] = [
+const OWN_REQUESTS: [(OwnRequest, ApiKey, u32, Sender); 11] = [
     (OwnRequest::Mirror, ApiKey::DescribeCluster, MIRROR_TAG, Sender::Anyone),
     (OwnRequest::MirrorPeer, ApiKey::DescribeCluster, MIRROR_PEER_TAG, Sender::Broker),
     (OwnRequest::RegistryLog, ApiKey::DescribeCluster, REGISTRY_LOG_TAG, Sender::Broker),
     (OwnRequest::CatchUp, ApiKey::DescribeCluster, CATCH_UP_TAG, Sender::Broker),
+    (OwnRequest::Ping, ApiKey::DescribeCluster, PING_TAG, Sender::Broker),
     (OwnRequest::History, ApiKey::DescribeCluster, HISTORY_TAG, Sender::Anyone),
     (OwnRequest::Traffic, ApiKey::DescribeCluster, TRAFFIC_TAG, Sender::Anyone),
     (OwnRequest::Roles, ApiKey::DescribeCluster, ROLES_TAG, Sender::Anyone),

@@ -34,6 +34,8 @@ CELLS = {
     "torn-tail": Cell(processes.torn_tail),
     "moves": Cell(movements.moves),
     "clock-ahead": Cell(clocks.ahead, "clocks"),
+    "clock-behind": Cell(clocks.behind, "clocks"),
+    "cut-leader": Cell(network.cut_leader, "network"),
     "cut-followers": Cell(network.cut_followers, "network"),
     "cut-coordinators": Cell(network.cut_coordinators, "network", gap_max_ms=UNHARMED_GAP_MS),
     "no-majority": Cell(coordinators.no_majority, gap_max_ms=UNHARMED_GAP_MS),

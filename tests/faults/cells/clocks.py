@@ -6,6 +6,8 @@ import time
 from servers import until
 from servers.cluster import NODES
 
+from . import processes
+
 # Long enough for retention by age, which is checked every second.
 AHEAD_S = 10
 
@@ -23,3 +25,12 @@ def ahead(cluster):
     until(lambda: jumps(cluster) > before, "the broker has noticed the jump")
     time.sleep(AHEAD_S)
     cluster.network.shift(place, "+0")
+
+
+def behind(cluster):
+    """The clock of the leader is two hours behind, until other brokers lead its partitions"""
+    old = cluster.leader()
+    cluster.network.shift(("broker", old), "-2h")
+    took = processes.new_leader(cluster, old)
+    cluster.network.shift(("broker", old), "+0")
+    return took

@@ -19,10 +19,12 @@ def led_by(cluster, node):
 
 
 def cut_followers(cluster):
-    """The leader is cut off from its followers, so that it is alone in its ISRs, and is then killed"""
+    """The brokers are cut off from each other, so that a leader is alone in its ISRs; it is then killed"""
     old = cluster.leader()
     followers = [("broker", node) for node in cluster.others(old)]
     cluster.network.cut(("broker", old), followers)
+    # Followers that reach each other would take over.
+    cluster.network.cut(followers[0], followers[1:])
     for follower in followers:
         if cluster.network.is_heard(follower, ("broker", old), BROKER_PORT):
             raise Failed("the link between the leader and a follower still works")
@@ -39,6 +41,15 @@ def cut_followers(cluster):
     cluster.harmed.clear()
     took = processes.new_leader(cluster, old)
     cluster.brokers[old].start()
+    return took
+
+
+def cut_leader(cluster):
+    """The leader is cut off from the other brokers until they lead its partitions; coordinators and clients reach it"""
+    old = cluster.leader()
+    cluster.network.cut(("broker", old), [("broker", node) for node in cluster.others(old)])
+    took = processes.new_leader(cluster, old)
+    cluster.network.heal()
     return took
 
 

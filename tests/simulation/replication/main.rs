@@ -91,11 +91,15 @@ pub enum ReplicationBug {
     NoSlowReports,
     /// A follower appends a response without checking that it continues its log.
     NoContinuityCheck,
+    /// The controller elects without a look at the brokers' impairments.
+    IgnoreImpairments,
+    /// Brokers report a link only when it has failed.
+    NoSuspectLinks,
 }
 
 impl ReplicationBug {
     /// Each with its label.
-    const ALL: [(&str, Self); 20] = [
+    const ALL: [(&str, Self); 22] = [
         ("S1", Self::IgnoreMinIsr),
         ("S2", Self::TruncateToHighWatermark),
         ("S3", Self::TruncateOnce),
@@ -116,6 +120,8 @@ impl ReplicationBug {
         ("own", Self::IgnoreDisks),
         ("own", Self::NoSlowReports),
         ("own", Self::NoContinuityCheck),
+        ("own", Self::IgnoreImpairments),
+        ("own", Self::NoSuspectLinks),
     ];
 }
 

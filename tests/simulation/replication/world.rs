@@ -19,6 +19,7 @@ mod ending;
 mod faults;
 mod fetching;
 mod invariants;
+mod links;
 mod mirror;
 mod proof;
 mod serving;
@@ -29,6 +30,7 @@ use std::sync::Arc;
 
 use ottla_broker::controller::election::ElectionRules;
 use ottla_broker::controller::leaders::PartitionScan;
+use ottla_broker::replication::rules::conditions::LinkJudges;
 use ottla_broker::replication::rules::divergence::{LogEnd, cut_offset, divergence, is_prefix};
 use ottla_broker::replication::rules::leadership::succession::{
     LeadershipStatus, SILENCE_MAX_MS, Successor,
@@ -38,7 +40,7 @@ use ottla_broker::replication::rules::leadership::{
 };
 use ottla_broker::replication::rules::role::{CurrentRole, NextRole, next_role};
 use ottla_broker::replication::rules::settings::{Durability, PartitionSettings};
-use ottla_common::cluster_tree::{DiskReport, PartitionState};
+use ottla_common::cluster_tree::{DiskReport, ImpairmentReport, PartitionState};
 use ottla_common::types::{BrokerEpoch, BrokerId, Uuid, Zxid};
 use ottla_metadata::image::{BrokerImage, MetadataImage, PartitionImage, TopicImage};
 use ottla_storage::formats::leader_epochs::{EpochEnd, LeaderEpochs};
@@ -174,6 +176,7 @@ struct Broker {
     /// It never starts again.
     is_gone: bool,
     disk: Disk,
+    links: LinkJudges,
     /// Counts the processes, so that events for an earlier one can be told apart.
     process: u64,
     paused_until: u64,
@@ -276,6 +279,10 @@ enum Event {
         from: BrokerId,
         report: DiskReport,
     },
+    ReportImpairments {
+        from: BrokerId,
+        report: ImpairmentReport,
+    },
     Start(usize),
     Fault,
     MajorityIsBack,
@@ -302,6 +309,7 @@ struct Tree {
     /// The process that holds each broker's session. The next process waits until the session ends.
     processes: BTreeMap<BrokerId, u64>,
     disks: BTreeMap<BrokerId, Arc<DiskReport>>,
+    impairments: BTreeMap<BrokerId, Arc<ImpairmentReport>>,
     controller: Option<BrokerId>,
     controller_epoch: i32,
     /// Without a majority the coordinator answers and writes nothing, and no session expires.
@@ -332,6 +340,8 @@ pub(crate) struct ReplicationWorld {
     writes_until: u64,
     /// `replica.lag.time.max.ms`.
     lag_time_max: u64,
+    /// After this long a silent link has failed: in some runs before the ISR shrinks.
+    link_timeout: u64,
     rates: FaultRates,
     /// Links, from sender to receiver, that deliver nothing. -1 is the coordinator.
     cut: BTreeSet<(i32, i32)>,
@@ -362,11 +372,13 @@ impl Simulation for ReplicationWorld {
             unclean_allowed: false,
         };
         let ids: Vec<BrokerId> = (1..).take(count).map(BrokerId).collect();
+        let link_timeout = if seed.is_multiple_of(3) { SESSION } else { LAG * 5 / 6 };
         let brokers = ids.iter().map(|id| Broker {
             id: *id,
             runs: false,
             is_gone: false,
             disk: Disk::default(),
+            links: LinkJudges::new(*id, link_timeout),
             process: 0,
             paused_until: 0,
             log: Log::default(),
@@ -396,6 +408,7 @@ impl Simulation for ReplicationWorld {
             registrations: BTreeMap::new(),
             processes: BTreeMap::new(),
             disks: BTreeMap::new(),
+            impairments: BTreeMap::new(),
             controller: None,
             controller_epoch: 0,
             has_majority: true,
@@ -416,6 +429,7 @@ impl Simulation for ReplicationWorld {
             faults_until,
             writes_until: faults_until + 1_500,
             lag_time_max: LAG,
+            link_timeout,
             rates: FaultRates::draw(&mut rng),
             cut: BTreeSet::new(),
             next_value: 0,
@@ -538,6 +552,7 @@ impl ReplicationWorld {
             | Event::Propose { .. }
             | Event::Elect { .. }
             | Event::ReportDisk { .. }
+            | Event::ReportImpairments { .. }
             | Event::Start(_)
             | Event::Fault
             | Event::Mirror(_)
@@ -585,6 +600,7 @@ impl ReplicationWorld {
                 self.elect(epoch, state, version, leader_broker_epoch);
             }
             Event::ReportDisk { from, report } => self.write_disk_report(from, report),
+            Event::ReportImpairments { from, report } => self.write_impairments(from, &report),
             Event::Start(at) => self.start(at),
             Event::Fault => self.inject_fault(),
             Event::MajorityIsBack => self.regain_majority(),

@@ -10,9 +10,9 @@ use ottla_common::acl::ResourcePattern;
 use ottla_common::cluster_tree::{
     AdoptionPhase, BrokerRegistration, BucketOwner, ClusterId, ConfigKind, ConfigOverrides,
     ControllerEpoch, ControllerRegistration, DelegationToken, DeletedTopic, DiskReport,
-    FinalizedFeatures, InterBrokerSecret, InvalidValue, LogReport, PartitionState, ProducerIdBlock,
-    ProducerIdRange, QuotaEntity, RESTORED_PATH, ResourceAcls, RestoredSettings, RestoredTopic,
-    TopicAssignment, TrashedTopic, TreeHistory, TreePath,
+    FinalizedFeatures, ImpairmentReport, InterBrokerSecret, InvalidValue, LogReport,
+    PartitionState, ProducerIdBlock, ProducerIdRange, QuotaEntity, RESTORED_PATH, ResourceAcls,
+    RestoredSettings, RestoredTopic, TopicAssignment, TrashedTopic, TreeHistory, TreePath,
 };
 use ottla_common::coordination::protocol::{Change, ChangeKind, SnapshotNode, Stat};
 use ottla_common::types::{BrokerEpoch, BrokerId, TopicId, Zxid};
@@ -127,14 +127,14 @@ impl ImageBuilder {
                 self.set_broker(id, BrokerRegistration::decode(data)?, stat);
             }
             TreePath::LogReport(id, page) => {
-                // Its broker replaces an unreadable page.
-                let report = Arc::new(LogReport::decode(data).unwrap_or_default());
-                self.image.log_reports.pages.insert((id, page), report);
+                self.image.log_reports.pages.insert((id, page), report(LogReport::decode(data)));
             }
             TreePath::DiskReport(id) => {
-                // Its broker replaces an unreadable report.
-                let report = Arc::new(DiskReport::decode(data).unwrap_or_default());
-                self.image.log_reports.disks.insert(id, report);
+                self.image.log_reports.disks.insert(id, report(DiskReport::decode(data)));
+            }
+            TreePath::ImpairmentReport(id) => {
+                let impairments = report(ImpairmentReport::decode(data));
+                self.image.log_reports.impairments.insert(id, impairments);
             }
             TreePath::ConfigMarker { kind, name } => {
                 self.image.flaws.markers.insert((kind, name.clone()));
@@ -395,6 +395,9 @@ impl ImageBuilder {
             Some(TreePath::DiskReport(id)) => {
                 self.image.log_reports.disks.remove(&id);
             }
+            Some(TreePath::ImpairmentReport(id)) => {
+                self.image.log_reports.impairments.remove(&id);
+            }
             Some(TreePath::LogReport(id, page)) => {
                 self.image.log_reports.pages.remove(&(id, page));
             }
@@ -498,6 +501,11 @@ fn apply_state(partition: &mut PartitionImage, state: PartitionState, stat: &Sta
     partition.controller_epoch = state.controller_epoch;
     partition.state_version = stat.version;
     partition.state_mzxid = stat.mzxid;
+}
+
+/// An unreadable report counts as empty, and its broker replaces it.
+fn report<T: Default, E>(decoded: Result<T, E>) -> Arc<T> {
+    Arc::new(decoded.unwrap_or_default())
 }
 
 #[cfg(test)]

@@ -1,13 +1,14 @@
-//! What the brokers have reported about their logs and disks, for elections and for the detection
-//! of topics that the tree has lost.
+//! What the brokers have reported about their logs, disks and impairments, for elections and for
+//! the detection of topics that the tree has lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ottla_common::cluster_tree::{
-    DiskCondition, DiskReport, LogReport, ReportedLog, TopicAssignment,
+    Condition, DiskCondition, DiskReport, ImpairmentReport, Impairments, LogReport, ReportedLog,
+    TopicAssignment,
 };
-use ottla_common::types::{BrokerId, TopicId};
+use ottla_common::types::{BrokerEpoch, BrokerId, TopicId};
 
 use super::MetadataImage;
 
@@ -19,6 +20,7 @@ pub struct LogReports {
     pub pages: BTreeMap<(BrokerId, u32), Arc<LogReport>>,
     /// Of the brokers that have a disk that is not healthy.
     pub disks: BTreeMap<BrokerId, Arc<DiskReport>>,
+    pub impairments: BTreeMap<BrokerId, Arc<ImpairmentReport>>,
     /// The live brokers of a version that does not watch its disks.
     pub unwatched: BTreeSet<BrokerId>,
 }
@@ -58,11 +60,43 @@ impl MetadataImage {
         if !self.log_reports.unwatched.is_empty() {
             return DiskCondition::default();
         }
-        let is_current = |report: &&Arc<DiskReport>| {
-            self.brokers.get(&broker).is_some_and(|it| it.broker_epoch == report.broker_epoch)
-        };
-        let report = self.log_reports.disks.get(&broker).filter(is_current);
+        let report = self.log_reports.disks.get(&broker);
+        let report = report.filter(|report| self.has_registration(broker, report.broker_epoch));
         report.map(|report| report.condition_of(topic, partition)).unwrap_or_default()
+    }
+
+    /// The impairments of a replica that its broker has reported since it registered.
+    pub fn impairments_of(&self, broker: BrokerId, topic: TopicId, partition: i32) -> Impairments {
+        let report = self.log_reports.impairments.get(&broker);
+        let report = report.filter(|report| self.has_registration(broker, report.broker_epoch));
+        let Some(report) = report else { return Impairments::default() };
+        let links = report.links.iter();
+        let links = links.filter(|link| self.has_registration(link.to, link.broker_epoch));
+        let unreadable = report.unreadable.get(&topic);
+        Impairments {
+            clock: report.clock,
+            links: links.map(|link| (link.to, link.condition)).collect(),
+            is_unreadable: unreadable.is_some_and(|numbers| numbers.contains(&partition)),
+        }
+    }
+
+    /// Whether the reports let a follower join an ISR, so that the controller would not remove it
+    /// again. `is_needed` if the ISR is below `min.insync.replicas`.
+    pub fn may_join(
+        &self,
+        follower: BrokerId,
+        leader: BrokerId,
+        topic: TopicId,
+        partition: i32,
+        is_needed: bool,
+    ) -> bool {
+        let disk = |id| self.disk_of(id, topic, partition);
+        let link = self.impairments_of(follower, topic, partition).link_to(leader);
+        disk(follower).may_join(disk(leader), is_needed) && (is_needed || link != Condition::Failed)
+    }
+
+    fn has_registration(&self, broker: BrokerId, broker_epoch: BrokerEpoch) -> bool {
+        self.brokers.get(&broker).is_some_and(|known| known.broker_epoch == broker_epoch)
     }
 
     /// Whether a topic's node is lost or wrong although nobody has deleted the topic. Its records
@@ -80,7 +114,7 @@ impl MetadataImage {
 mod tests {
     use ottla_common::cluster_tree::{BrokerRegistration, TroubledDisk};
     use ottla_common::coordination::protocol::{Change, ChangeKind, Stat};
-    use ottla_common::types::{BrokerEpoch, Uuid, Zxid};
+    use ottla_common::types::{Uuid, Zxid};
 
     use super::*;
 

@@ -4,6 +4,7 @@
 use super::*;
 use std::collections::BTreeMap;
 
+use ottla_common::cluster_tree::Impairments;
 use ottla_common::types::{BrokerEpoch, Zxid};
 use proptest::prelude::*;
 
@@ -47,21 +48,64 @@ fn partitions() -> impl Strategy<Value = PartitionImage> {
 /// Brokers registered before or after the state was written, some of them shutting down.
 fn brokers() -> impl Strategy<Value = BTreeMap<BrokerId, Presence>> {
     let presence = (any::<bool>(), any::<bool>()).prop_map(|(is_new, is_leaving)| Presence {
-        awaits_keys: false,
         broker_epoch: BrokerEpoch(if is_new { 200 } else { 50 }),
         is_leaving,
-        disk: DiskCondition::Healthy,
+        ..Presence::default()
     });
     proptest::collection::btree_map((1..6).prop_map(BrokerId), presence, 0..=5)
 }
 
+/// Brokers 1 to 5, with anything that they can report.
+fn impaired_brokers() -> impl Strategy<Value = Vec<Presence>> {
+    use Condition::{Failed, Suspect, Working};
+    use DiskCondition::{Full, Healthy, Recovering, Slow, Stalled};
+    use proptest::{bool::weighted, collection, sample::select};
+
+    let condition = || select(&[Working, Suspect, Failed, Failed][..]);
+    let links = collection::btree_map((1..6).prop_map(BrokerId), condition(), 0..4);
+    let disk = select(&[Healthy, Healthy, Healthy, Slow, Recovering, Stalled, Full][..]);
+    let reported = (disk, weighted(0.1), condition(), links, weighted(0.2));
+    let presence = reported.prop_map(|(disk, awaits_keys, clock, links, is_unreadable)| {
+        let impairments = Impairments { clock, links, is_unreadable };
+        Presence { disk, awaits_keys, impairments, ..Presence::default() }
+    });
+    collection::vec(presence, 5)
+}
+
 proptest! {
+    #[test]
+    fn no_replica_hands_over_twice_under_the_same_reports(
+        partition in partitions(), brokers in impaired_brokers(),
+    ) {
+        let mut partition = partition;
+        let presence = |BrokerId(id)| {
+            let mut presence = brokers.get(usize::try_from(id - 1).ok()?)?.clone();
+            presence.impairments.links.remove(&BrokerId(id));
+            Some(presence)
+        };
+        let mut former = Vec::new();
+        for _ in 0..20 {
+            let election = PartitionElection::new(&partition, 3, presence);
+            let decision = election.decide(RULES);
+            prop_assert!(!election.is_settled() || decision.is_none());
+            let Some(decision) = decision.or_else(|| election.prefer()) else { return Ok(()) };
+            let had_all = |b: &BrokerId| partition.isr.contains(b) || partition.elr.contains(b);
+            prop_assert!(decision.state.isr.iter().chain(&decision.state.elr).all(had_all));
+            if matches!(decision.kind, ElectionKind::Handover(_)) {
+                prop_assert!(!former.contains(&partition.leader));
+                former.push(partition.leader);
+            }
+            apply(&mut partition, &decision, 300);
+        }
+        prop_assert!(false, "the decisions do not end");
+    }
+
     #[test]
     fn a_clean_election_keeps_committed_records(
         partition in partitions(), brokers in brokers(), unclean_allowed in any::<bool>(),
     ) {
         let rules = ElectionRules { unclean_allowed, ..RULES };
-        let presence = |broker| brokers.get(&broker).copied();
+        let presence = |broker| brokers.get(&broker).cloned();
         let Some(decision) = PartitionElection::new(&partition, 3, presence).decide(rules) else {
             return Ok(());
         };
@@ -91,7 +135,7 @@ proptest! {
         partition in partitions(), brokers in brokers(),
     ) {
         let rules = ElectionRules { keeps_eligible: false, ..RULES };
-        let presence = |broker| brokers.get(&broker).copied();
+        let presence = |broker| brokers.get(&broker).cloned();
         let decision = PartitionElection::new(&partition, 3, presence).decide(rules);
         if let Some(ElectionDecision { state, .. }) = decision {
             // A partition without a leader keeps those that it had.
@@ -107,7 +151,7 @@ proptest! {
     ) {
         let rules = ElectionRules { unclean_allowed, keeps_eligible, ..RULES };
         let mut partition = partition;
-        let presence = |broker| brokers.get(&broker).copied();
+        let presence = |broker| brokers.get(&broker).cloned();
         let election = PartitionElection::new(&partition, 3, presence);
         let decision = election.decide(rules);
         prop_assert!(!election.is_settled() || decision.is_none());
@@ -120,7 +164,7 @@ proptest! {
     fn a_live_replica_with_all_committed_records_leads(
         partition in partitions(), brokers in brokers(),
     ) {
-        let presence = |broker| brokers.get(&broker).copied();
+        let presence = |broker| brokers.get(&broker).cloned();
         let stays = |b: &BrokerId| presence(*b).is_some_and(|p| !p.is_leaving);
         let could = partition.isr.iter().chain(&partition.elr).any(stays);
         let mut after = partition.clone();
@@ -134,7 +178,7 @@ proptest! {
     fn the_preferred_leader_leads_again_without_loss(
         partition in partitions(), brokers in brokers(),
     ) {
-        let presence = |broker| brokers.get(&broker).copied();
+        let presence = |broker| brokers.get(&broker).cloned();
         let Some(decision) = PartitionElection::new(&partition, 3, presence).prefer() else {
             return Ok(());
         };
@@ -157,9 +201,8 @@ fn a_broker_that_awaits_keys_leads_only_if_no_other_can() {
         PartitionElection::new(&partition, 1, move |BrokerId(id)| {
             live.contains(&id).then_some(Presence {
                 broker_epoch: BrokerEpoch(50),
-                is_leaving: false,
                 awaits_keys: id == awaiting,
-                disk: DiskCondition::Healthy,
+                ..Presence::default()
             })
         })
     };

@@ -4,14 +4,14 @@
 //! disks and warnings need Describe on the cluster, and the values of others' quotas
 //! DescribeConfigs. What the client may not see is left out as if it did not exist.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use ottla_common::clock::wall_time_ms;
 use ottla_diagnostics::age_ms;
 use ottla_diagnostics::limits::REPORTED_FLOWS_MAX;
 use ottla_diagnostics::report::{
     ClientName, CoordinatorReport, DirReport, GroupReport, HistoryQuery, HistoryReport,
-    IncidentKind, IncidentReport, Point, ReplicaReport,
+    IncidentKind, IncidentReport, Point, ReplicaReport, UnreachableBroker,
 };
 use ottla_diagnostics::series::Growth;
 use ottla_diagnostics::wire;
@@ -108,6 +108,11 @@ fn report(context: &Context, query: &HistoryQuery) -> HistoryReport {
             ..DirReport::default()
         }));
         report.unusable = asker.unusable();
+        let impairments = context.parts.impairments.load();
+        report.clock_ahead_ms = impairments.clock_ahead_ms;
+        for (id, reason) in &impairments.unreachable {
+            report.unreachable.push(UnreachableBroker { broker: id.0, reason: reason.clone() });
+        }
         report.warnings = replicas.logs().problems();
         report.warnings.extend(context.parts.problems.sentences());
         sample_syncs(&metrics.history, replicas);
@@ -133,7 +138,9 @@ async fn coordinators(context: &Context) -> Option<Vec<CoordinatorReport>> {
 impl Asker<'_> {
     fn unusable(&self) -> Vec<(String, i32)> {
         let Context { image, parts, .. } = self.context;
-        let unusable = parts.replicas.logs().unusable().into_iter().filter(|name| {
+        let mut unusable = BTreeSet::from_iter(parts.replicas.logs().unusable());
+        unusable.extend(parts.impairments.load().unreadable.keys().cloned());
+        let unusable = unusable.into_iter().filter(|name| {
             let placed = image.topic(&name.topic).and_then(|topic| topic.partition(name.partition));
             placed.is_some_and(|placed| placed.replicas.contains(&parts.broker_id))
                 && self.may_describe(Resource::Topic(&name.topic))

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
 use ottla_common::audit::AuditLog;
 use ottla_common::clock::Clock;
 use ottla_common::cluster_tree::Endpoint;
@@ -36,6 +37,7 @@ use crate::network::unread_replies::UnreadReplies;
 use crate::network::{Close, ConnectionInfo, Reply};
 use crate::peers::Peers;
 use crate::quotas::Quotas;
+use crate::replication::background::impairment_watch::OwnImpairments;
 use crate::replication::fetch_sessions::{FetchSessions, SessionLimits};
 use crate::replication::replica_manager::ReplicaManager;
 use crate::schemas::Schemas;
@@ -84,6 +86,7 @@ pub struct Parts {
     /// What `/health` lists as warnings.
     pub problems: Problems,
     pub(crate) pending_repair: PendingRepair,
+    pub(crate) impairments: Arc<ArcSwap<OwnImpairments>>,
     pub telemetry: ClientTelemetry,
     pub quotas: Arc<Quotas>,
     /// The memory of responses, for handlers that read records into theirs.
@@ -175,6 +178,7 @@ impl Parts {
             producer_ids,
             fetch_sessions: FetchSessions::new(limits),
             searches: Arc::default(),
+            impairments: Arc::default(),
             taken_back: TakenBack::default(),
             groups,
             transactions,

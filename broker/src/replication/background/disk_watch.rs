@@ -8,9 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use ottla_common::cluster_tree::{DiskCondition, DiskReport, LogReport, TroubledDisk};
+use ottla_common::cluster_tree::{DiskCondition, DiskReport, TroubledDisk};
 use ottla_common::coordination::client::{Client, CoordinationClientError};
-use ottla_common::coordination::protocol::{CoordinationError, CreateMode};
 use ottla_common::shutdown::Shutdown;
 use ottla_common::tasks;
 use ottla_common::types::{BrokerEpoch, BrokerId, TopicId};
@@ -21,16 +20,11 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tracing::{debug, error};
 
+use super::reports::{LISTED_PARTITIONS_MAX, publish};
 use crate::replication::replica_manager::ReplicaManager;
 
 const LOOKS_PER_TIMEOUT: u64 = 24;
 const LOOK_INTERVAL_MAX_MS: u64 = 250;
-
-/// Keeps the report below the size limit of a znode. With more, it names all replicas.
-const LISTED_PARTITIONS_MAX: usize = 20_000;
-
-/// The longest wait for an image that shows the report.
-const IMAGE_TIMEOUT: Duration = Duration::from_millis(500);
 
 pub(crate) struct DiskWatch {
     pub client: Client,
@@ -90,16 +84,7 @@ impl DiskWatch {
             return Ok(());
         }
         let path = DiskReport::path(self.broker_id);
-        let Some(report) = wanted else { return self.client.delete(&path, None).await.map(drop) };
-        let stat = match self.client.set(&path, report.encode(), None).await {
-            Err(CoordinationClientError::Refused(CoordinationError::NoNode { .. })) => {
-                self.client.ensure(LogReport::PARENT).await?;
-                self.client.create(&path, report.encode(), CreateMode::Ephemeral).await?.1
-            }
-            written => written?,
-        };
-        self.seen.reached(stat.mzxid, IMAGE_TIMEOUT).await;
-        Ok(())
+        publish(&self.client, &self.seen, &path, wanted.map(|report| report.encode())).await
     }
 
     fn troubled_disks(&self, image: &MetadataImage) -> Vec<TroubledDisk> {
@@ -119,6 +104,7 @@ impl DiskWatch {
         dirs.iter().filter(|dir| dir.offline_reason().is_none()).filter_map(describe).collect()
     }
 
+    /// `None`, which names all replicas, if there are too many to list.
     fn partitions_in(&self, dir: &Arc<LogDir>) -> Option<BTreeMap<TopicId, BTreeSet<i32>>> {
         let all = self.replicas.all();
         if all.len() > LISTED_PARTITIONS_MAX {

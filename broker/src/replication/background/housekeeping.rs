@@ -1,52 +1,20 @@
-//! The periodic work on a broker's logs: retention, checkpoints, and the comparison of clocks that
-//! retention by age depends on.
+//! The periodic work on a broker's logs: retention and checkpoints.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_common::clock::wall_time_ms;
-use ottla_common::coordination::client::Client;
 use ottla_common::shutdown::Shutdown;
 use ottla_common::{panics, tasks};
 use ottla_metadata::config::broker::LogsConfig;
-use ottla_metadata::limits::CLOCK_COMPARISON_INTERVAL;
-use ottla_storage::trusted_clock::TrustedClock;
-use tokio::time::MissedTickBehavior;
-use tracing::debug;
 
 use crate::replication::replica_manager::ReplicaManager;
 
 const HOUSEKEEPING_INTERVAL: Duration = Duration::from_secs(1);
 
-pub(crate) fn start(
-    replicas: &Arc<ReplicaManager>,
-    config: &LogsConfig,
-    client: &Client,
-    background: &Shutdown,
-) {
+pub(crate) fn start(replicas: &Arc<ReplicaManager>, config: &LogsConfig, background: &Shutdown) {
     let checkpoint_interval = Duration::from_millis(config.log_flush_offset_checkpoint_interval_ms);
     background.spawn(maintain_logs(replicas.clone(), checkpoint_interval, background.clone()));
-    let clock = Arc::clone(replicas.logs().clock());
-    background.spawn(compare_clocks(client.clone(), clock, background.clone()));
-}
-
-/// Compares this machine's clock with those of the coordinators and other brokers. Data is deleted
-/// by age only while it agrees with most of them.
-async fn compare_clocks(client: Client, clock: Arc<TrustedClock>, shutdown: Shutdown) {
-    let mut rounds = tokio::time::interval(CLOCK_COMPARISON_INTERVAL);
-    rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    loop {
-        tokio::select! {
-            () = shutdown.stopped() => return,
-            _ = rounds.tick() => {}
-        }
-        match client.compare_clocks(wall_time_ms()).await {
-            Ok(others) => clock.compare(&others),
-            Err(error) => {
-                debug!(%error, "cannot compare this machine's clock with the coordinators'")
-            }
-        }
-    }
 }
 
 /// Applies retention, removes deleted files and writes checkpoints.

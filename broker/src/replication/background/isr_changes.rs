@@ -154,13 +154,12 @@ impl IsrKeeper {
         let keeps_eligible = image.features.has_eligible_replicas();
         let propose = |partition: Arc<Partition>| {
             let number = partition.topic_partition().partition;
-            let disk = |id| image.disk_of(id, partition.topic_id(), number);
             let isr = partition.leading()?.isr();
             let is_needed = isr.len() < partition.replica().settings().min_insync;
             let is_welcome = |id: BrokerId, broker_epoch: BrokerEpoch| {
                 let broker = image.brokers.get(&id).filter(|broker| !broker.shutting_down);
                 broker.is_some_and(|broker| broker.broker_epoch == broker_epoch)
-                    && disk(id).may_join(disk(self.broker_id), is_needed)
+                    && image.may_join(id, self.broker_id, partition.topic_id(), number, is_needed)
             };
             let round =
                 IsrRound { now_ms, lag_time_max_ms, is_welcome: &is_welcome, keeps_eligible };

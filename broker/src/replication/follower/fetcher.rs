@@ -248,6 +248,7 @@ impl Fetcher {
                 () = timer, if has_room => None,
             };
             if let Some((number, response)) = answered {
+                self.fetching.peers.note_answer(self.leader);
                 self.take(&mut session, number, response)?;
             }
         }

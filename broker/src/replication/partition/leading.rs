@@ -8,6 +8,7 @@
 use ottla_common::clock::{monotonic_ms, wall_time_ms};
 use ottla_common::types::{BrokerEpoch, BrokerId};
 use ottla_protocol::error_code::ErrorCode;
+use ottla_storage::error::AppendError;
 use ottla_storage::log::producers::verification::PlannedWrite;
 use ottla_storage::log::{AppendInfo, AppendOrigin, LeaderAppend};
 use parking_lot::{MappedRwLockReadGuard, MutexGuard, RwLockReadGuard};
@@ -111,11 +112,20 @@ impl<'a> Leading<'a> {
             return Err(refused(ErrorCode::NotEnoughReplicas));
         }
         let leader_epoch = self.state.leader_epoch;
-        let now_ms = wall_time_ms();
-        let append =
-            LeaderAppend { leader_epoch, origin, now_ms, verification, may_reuse_sequence };
-        log.append_watched(|local| local.append_as_leader(records, append))
-            .map_err(|error| AppendRefused::from_storage(error, log.log_start_offset()))
+        let append = |records, now_ms| {
+            let append =
+                LeaderAppend { leader_epoch, origin, now_ms, verification, may_reuse_sequence };
+            log.append_watched(|local| local.append_as_leader(records, append))
+        };
+        let corrected_ms = self.replica.clock().corrected_time_ms();
+        let appended = match corrected_ms.map(|now_ms| append(records.clone(), now_ms)) {
+            // Either clock may vouch for a timestamp: all may have been set since their comparison.
+            None | Some(Err(AppendError::InvalidTimestamp { .. })) => {
+                append(records, wall_time_ms())
+            }
+            Some(appended) => appended,
+        };
+        appended.map_err(|error| AppendRefused::from_storage(error, log.log_start_offset()))
     }
 
     /// Needs the role as an append does: a new leadership forgets the verifications of earlier

@@ -85,7 +85,7 @@ impl Replica {
         let Some(pointer) = self.log.pointer().filter(|pointer| !pointer.unended.is_empty()) else {
             return Ok(());
         };
-        let (log, now_ms) = (self.log.local(), wall_time_ms());
+        let (log, now_ms) = (self.log.local(), self.clock().time_ms());
         for open in log.active_producers() {
             let is_uploaded = (0..pointer.end_offset).contains(&open.current_txn_start_offset);
             let decided =

@@ -9,6 +9,8 @@ use ottla_bucket::rules;
 use ottla_common::cluster_tree::RemoteLog;
 use ottla_metadata::limits::UNFLUSHED_SIZE_MAX;
 use ottla_storage::formats::leader_epochs::EpochEnd;
+use ottla_storage::trusted_clock::TrustedClock;
+use parking_lot::Mutex;
 
 use super::Shared;
 use super::handover::Handover;
@@ -35,6 +37,8 @@ pub struct Replica {
     pub(super) unflushed_size: AtomicUsize,
     pub(super) committed: Committed,
     pub(super) mirroring: Mirroring,
+    /// Why this replica of an internal topic cannot be loaded.
+    load_failure: Mutex<Option<String>>,
 }
 
 /// Decides whether a follower may truncate records that it knows to be committed.
@@ -85,7 +89,20 @@ impl Replica {
             unflushed_size: AtomicUsize::new(0),
             committed: Committed::default(),
             mirroring: Mirroring::default(),
+            load_failure: Mutex::default(),
         }
+    }
+
+    pub(crate) fn clock(&self) -> &TrustedClock {
+        self.shared.logs.clock()
+    }
+
+    pub(crate) fn load_failure(&self) -> Option<String> {
+        self.load_failure.lock().clone()
+    }
+
+    pub(crate) fn set_load_failure(&self, failure: Option<String>) {
+        *self.load_failure.lock() = failure;
     }
 
     pub(super) fn unclean_epoch(&self) -> i32 {

@@ -243,7 +243,8 @@ impl Partition {
             coordinator_epoch: marker.coordinator_epoch,
         };
         let options = BatchOptions { producer_id, producer_epoch, ..BatchOptions::default() };
-        let records = record.batch(options, wall_time_ms()).map_err(|error| AppendRefused {
+        let now_ms = self.replica.clock().time_ms();
+        let records = record.batch(options, now_ms).map_err(|error| AppendRefused {
             message: Some(error.to_string()),
             ..AppendRefused::new(ErrorCode::UnknownServerError, self.log().log_start_offset())
         })?;

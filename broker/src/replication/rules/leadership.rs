@@ -156,7 +156,7 @@ pub struct IsrRound<'a> {
     pub now_ms: u64,
     /// `replica.lag.time.max.ms`.
     pub lag_time_max_ms: u64,
-    /// Whether a broker is registered with this broker epoch, stays, and has a disk that works.
+    /// Whether a broker is registered with this broker epoch, stays, and reports no failure.
     pub is_welcome: &'a dyn Fn(BrokerId, BrokerEpoch) -> bool,
     /// Whether the cluster keeps eligible leader replicas.
     pub keeps_eligible: bool,

@@ -74,6 +74,10 @@ impl UnifiedLog {
         Ok(())
     }
 
+    pub(crate) fn note_damage_at(&self, offset: i64) {
+        self.local().note_damage_at(offset);
+    }
+
     /// How long to leave the disk to producers after a read of old records.
     pub(crate) fn pause_after_read(&self, read: &PartitionRead, took: Duration) -> Duration {
         let step = JobStep { took, bytes: read.records.len() as u64 };

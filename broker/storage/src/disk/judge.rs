@@ -6,6 +6,8 @@
 
 use ottla_common::cluster_tree::DiskCondition;
 
+use super::probation::Probation;
+
 /// A disk is slow after this fraction of the timeout. The rest is the time in which the other
 /// brokers learn of it, probe their own disks, and report them if they are no better.
 const SLOW_DIVISOR: u64 = 4;
@@ -17,12 +19,6 @@ const HUNG_TIMEOUTS: u64 = 3;
 
 /// A single call stalls its disk after this many timeouts, even if probes return.
 const SINGLE_CALL_TIMEOUTS: u64 = 10;
-
-/// A disk recovers for one timeout, and twice as long after each relapse, up to this many.
-const RECOVERY_TIMEOUTS_MAX: u64 = 16;
-
-/// Relapses are forgotten after this many timeouts without trouble.
-const MEMORY_TIMEOUTS: u64 = 100;
 
 /// The operator is told of syncs that take this long, once all have for `SLOW_SYNCS_LASTING_MS`.
 const SLOW_SYNC_MS: u64 = 1000;
@@ -46,9 +42,8 @@ pub struct DiskJudge {
     since_probe_ms: u64,
     /// For how long nothing has been wrong.
     calm_ms: u64,
-    /// For how long it has neither stalled nor been full. Being slow is no relapse.
-    working_ms: u64,
-    recovery_ms: u64,
+    /// After it has stalled or been full. Being slow is no relapse.
+    probation: Probation,
     /// While all syncs are slow: how long the last took, and the time from the first to the last.
     slow_sync_ms: Option<u64>,
     slow_syncs_span_ms: u64,
@@ -80,17 +75,10 @@ impl DiskJudge {
             _ => DiskCondition::Healthy,
         };
         self.calm_ms = if seen == DiskCondition::Healthy { self.calm_ms + elapsed_ms } else { 0 };
-        self.working_ms = if seen.is_failing() { 0 } else { self.working_ms + elapsed_ms };
-        let was_unfit = self.condition.is_unfit();
-        if seen.is_failing() && !was_unfit {
-            let longest_ms = timeout_ms.saturating_mul(RECOVERY_TIMEOUTS_MAX);
-            self.recovery_ms = self.recovery_ms.saturating_mul(2).clamp(timeout_ms, longest_ms);
-        } else if self.working_ms / MEMORY_TIMEOUTS >= timeout_ms {
-            self.recovery_ms = 0;
-        }
+        self.probation.observe(seen.is_failing(), elapsed_ms, timeout_ms);
         self.condition = match self.condition {
             _ if seen.is_failing() => seen,
-            _ if was_unfit && self.working_ms < self.recovery_ms => DiskCondition::Recovering,
+            _ if self.probation.is_running() => DiskCondition::Recovering,
             DiskCondition::Slow | DiskCondition::Recovering if self.calm_ms < timeout_ms => {
                 DiskCondition::Slow
             }

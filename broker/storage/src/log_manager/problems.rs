@@ -1,12 +1,9 @@
 //! What is wrong with a broker's logs and stays so until somebody acts or a retry succeeds, as
 //! sentences for `/health`.
 
-use std::path::PathBuf;
-
 use ottla_common::types::TopicPartition;
 
 use super::LogManager;
-use crate::log::Log;
 
 /// Of each kind of problem. A failing disk gives thousands of logs the same one.
 const LISTED_LOGS_MAX: usize = 10;
@@ -28,7 +25,7 @@ impl LogManager {
             uncreated.map(|(name, why)| format!("{name} is offline on this broker: {why}"));
         problems.extend(first_few(uncreated));
         problems.extend(first_few(logs.online.iter().filter_map(|(name, log)| {
-            let file = damaged_file(log)?;
+            let file = log.damaged_file()?;
             let file = file.display();
             Some(format!("{name} has a damaged file, {file}; restart the broker to repair it"))
         })));
@@ -49,16 +46,10 @@ impl LogManager {
     /// The logs that could not be opened or created, or in which a read has met damage.
     pub fn unusable(&self) -> Vec<TopicPartition> {
         let logs = self.logs.read();
-        let unreadable = logs.online.iter().filter(|(_, log)| damaged_file(log).is_some());
+        let unreadable = logs.online.iter().filter(|(_, log)| log.damaged_file().is_some());
         let unopened = logs.damaged.keys().chain(logs.uncreated.keys());
         unopened.chain(unreadable.map(|(name, _)| name)).cloned().collect()
     }
-}
-
-fn damaged_file(log: &Log) -> Option<PathBuf> {
-    let segments = log.segments().load_full();
-    let damaged = segments.iter().find(|segment| segment.is_damaged())?;
-    Some(damaged.file().path().to_owned())
 }
 
 fn first_few(mut sentences: impl Iterator<Item = String>) -> Vec<String> {

@@ -102,6 +102,9 @@ pub enum Cause {
     SlowReplica,
     DiskFull,
     DiskHung,
+    UnusableReplica,
+    BrokenLink,
+    WrongClock,
     Coordinator,
     Refused,
     PositionLost,
@@ -110,7 +113,7 @@ pub enum Cause {
 }
 
 impl Cause {
-    pub const ALL: [Self; 21] = [
+    pub const ALL: [Self; 24] = [
         Self::NobodyConsumes,
         Self::TooSlow,
         Self::PollInterval,
@@ -127,6 +130,9 @@ impl Cause {
         Self::SlowReplica,
         Self::DiskFull,
         Self::DiskHung,
+        Self::UnusableReplica,
+        Self::BrokenLink,
+        Self::WrongClock,
         Self::Coordinator,
         Self::Refused,
         Self::PositionLost,
@@ -162,6 +168,9 @@ impl Cause {
             Self::SlowReplica => ("slow_replica", "Slow disk or follower"),
             Self::DiskFull => ("disk_full", "Disk full or failed"),
             Self::DiskHung => ("disk_hung", "Disk hangs"),
+            Self::UnusableReplica => ("replica_unusable", "Replica cannot be read"),
+            Self::BrokenLink => ("broken_link", "Brokers cannot reach each other"),
+            Self::WrongClock => ("wrong_clock", "Wrong clock"),
             Self::Coordinator => ("coordinator", "Coordinator down or stalled"),
             Self::Refused => ("refused", "Client refused or cannot get in"),
             Self::PositionLost => ("position_lost", "Position lost"),

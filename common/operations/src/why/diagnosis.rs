@@ -7,6 +7,7 @@ mod bucket;
 mod clients;
 mod coordinators;
 mod disks;
+mod impairments;
 mod members;
 mod mirrors;
 mod position;
@@ -62,8 +63,11 @@ fn problems(evidence: &Evidence) -> Vec<Finding> {
     let in_cluster = [
         disks::failed,
         disks::hung,
+        impairments::broken_link,
         replicas::unavailable,
         clients::unreachable,
+        impairments::unusable,
+        impairments::wrong_clock,
         mirrors::halted,
         bucket::unreadable,
         mirrors::group_at_source,
@@ -79,7 +83,10 @@ fn problems(evidence: &Evidence) -> Vec<Finding> {
     if evidence.subject == Subject::Cluster {
         // A server that is down matters more than anything that still works, however badly.
         let is_outage = |it: &Finding| {
-            matches!(it.cause, Some(Cause::DiskFull | Cause::DiskHung | Cause::Unavailable))
+            matches!(
+                it.cause,
+                Some(Cause::DiskFull | Cause::DiskHung | Cause::BrokenLink | Cause::Unavailable)
+            )
         };
         found.append(&mut of_servers);
         found.sort_by_key(|it| (!is_outage(it), it.cause != Some(Cause::Coordinator)));

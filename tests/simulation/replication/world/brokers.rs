@@ -42,6 +42,7 @@ impl ReplicationWorld {
         broker.waiting.clear();
         (broker.link, broker.flushing, broker.proposing) = (None, false, false);
         broker.disk.restart();
+        broker.links = LinkJudges::new(id, self.link_timeout);
         broker.sessions.clear();
         broker.proofs.clear();
         broker.controls = None;
@@ -98,6 +99,7 @@ impl ReplicationWorld {
         self.control(at);
         self.flush(at);
         self.watch_disk(at)?;
+        self.watch_links(at);
         if self.rng.u8(..) < 20 {
             let log = &mut self.brokers[at].log;
             log.checkpoint = log.high_watermark;

@@ -23,10 +23,9 @@ impl ReplicationWorld {
         };
         let Role::Leader { leadership, .. } = &mut broker.role else { return Ok(()) };
         let (own_id, is_needed) = (broker.id, leadership.isr().len() < settings.min_insync);
-        let disk = |id| image.disk_of(id, Uuid([1; 16]), 0);
         let is_welcome = |id: BrokerId, epoch: BrokerEpoch| {
             let known = image.brokers.get(&id).is_some_and(|other| other.broker_epoch == epoch);
-            (known || has_bug) && disk(id).may_join(disk(own_id), is_needed)
+            (known || has_bug) && image.may_join(id, own_id, Uuid([1; 16]), 0, is_needed)
         };
         let round = IsrRound {
             now_ms: now,
@@ -190,6 +189,9 @@ impl ReplicationWorld {
         if self.has_bug(ReplicationBug::IgnoreDisks) {
             image.log_reports.disks.clear();
         }
+        if self.has_bug(ReplicationBug::IgnoreImpairments) {
+            image.log_reports.impairments.clear();
+        }
         let rules = |_: &str| ElectionRules {
             keeps_eligible: true,
             min_insync_replicas: self.settings.min_insync,
@@ -296,6 +298,7 @@ impl ReplicationWorld {
         self.tree.registrations.remove(&id);
         self.tree.processes.remove(&id);
         self.tree.disks.remove(&id);
+        self.tree.impairments.remove(&id);
         if self.tree.controller == Some(id) {
             self.tree.controller = None;
         }
@@ -316,6 +319,7 @@ impl ReplicationWorld {
         let mut image = MetadataImage { zxid: Zxid(self.tree.zxid), ..MetadataImage::default() };
         image.controller = self.tree.controller;
         image.log_reports.disks.clone_from(&self.tree.disks);
+        image.log_reports.impairments.clone_from(&self.tree.impairments);
         for (id, (broker_epoch, _)) in &self.tree.registrations {
             let broker = BrokerImage {
                 id: *id,

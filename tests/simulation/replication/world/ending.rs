@@ -18,10 +18,12 @@ impl ReplicationWorld {
         let any = self.rng.usize(..self.brokers.len());
         let at = if self.rng.bool() { leader } else { any };
         (self.is_calm, self.writes_until) = (false, u64::MAX);
-        match self.rng.u8(..5) {
+        match self.rng.u8(..7) {
             0 => return self.slow_down_all_disks(),
             1 => self.stall_disk(at, self.now + 100 * PAUSE_MAX),
             2 => self.lose_for_good(at),
+            3 => self.isolate(at),
+            4 => return self.isolate_all(),
             _ => {
                 self.lose_for_good(at);
                 (0..self.brokers.len()).for_each(|at| self.crash(at, true));
@@ -29,12 +31,20 @@ impl ReplicationWorld {
         }
         self.run_until(self.now + PAUSE_MAX)?;
         let before = self.acknowledged.len();
+        let epoch = self.tree.state.leader_epoch;
         self.run_until(self.now + WATCHED)?;
         if self.acknowledged.len() == before {
             let what = format!("nothing is acknowledged: {}", self.summary());
             return Err(BrokenInvariant { invariant: "a healthy majority makes progress", what });
         }
-        Ok(())
+        self.check_epoch(epoch, "the new leader stays")
+    }
+
+    fn isolate_all(&mut self) -> Result<(), BrokenInvariant> {
+        let epoch = self.tree.state.leader_epoch;
+        (0..self.brokers.len()).for_each(|at| self.isolate(at));
+        self.run_until(self.now + PAUSE_MAX)?;
+        self.check_epoch(epoch, "equally cut links move no leader")
     }
 
     fn lose_for_good(&mut self, at: usize) {
@@ -49,9 +59,13 @@ impl ReplicationWorld {
         self.trace(|| format!("all syncs take {slowness} ms longer"));
         self.brokers.iter_mut().for_each(|broker| broker.disk.slowness = slowness);
         self.run_until(self.now + PAUSE_MAX)?;
+        self.check_epoch(epoch, "equally slow disks move no leader")
+    }
+
+    fn check_epoch(&self, epoch: i32, invariant: &'static str) -> Result<(), BrokenInvariant> {
         if self.tree.state.leader_epoch != epoch {
             let what = format!("epoch {epoch} has ended: {}", self.summary());
-            return Err(BrokenInvariant { invariant: "equally slow disks move no leader", what });
+            return Err(BrokenInvariant { invariant, what });
         }
         Ok(())
     }

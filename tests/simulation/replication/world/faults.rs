@@ -11,13 +11,14 @@ pub(super) enum Fault {
     Suspension,
     CutLink,
     Partition,
+    PartialPartition,
     LostMajority,
     StaleMetadata,
     StalledDisk,
     ResetPipelines,
 }
 
-const FAULTS: [Fault; 11] = [
+const FAULTS: [Fault; 12] = [
     Fault::Crash,
     Fault::PowerCut,
     Fault::PowerCutOfAll,
@@ -25,6 +26,7 @@ const FAULTS: [Fault; 11] = [
     Fault::Suspension,
     Fault::CutLink,
     Fault::Partition,
+    Fault::PartialPartition,
     Fault::LostMajority,
     Fault::StaleMetadata,
     Fault::StalledDisk,
@@ -117,6 +119,7 @@ impl ReplicationWorld {
             Fault::Suspension => self.suspend(at),
             Fault::CutLink => self.cut_link(at),
             Fault::Partition => self.split(at),
+            Fault::PartialPartition => self.isolate(at),
             Fault::LostMajority => self.lose_majority(),
             Fault::StaleMetadata => self.delay_metadata(at),
             Fault::ResetPipelines => self.reset_pipelines(),

@@ -1,0 +1,91 @@
+//! Compares this machine's clock with those of other brokers and of a coordinator. Timestamps and
+//! deletion by age depend on the result: see [`TrustedClock`].
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::{join, join_all};
+use ottla_common::clock::wall_time_ms;
+use ottla_common::coordination::client::Client;
+use ottla_common::shutdown::Shutdown;
+use ottla_metadata::limits::CLOCK_COMPARISON_INTERVAL;
+use ottla_metadata::watcher::ImageHandle;
+use ottla_storage::trusted_clock::TrustedClock;
+use tokio::time::{Instant, MissedTickBehavior};
+use tracing::debug;
+
+use crate::peers::Peers;
+
+/// How many other brokers are asked: the next ones by ID. Enough to outvote three wrong clocks.
+const ASKED_BROKERS_MAX: usize = 6;
+
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A comparison that takes longer, as across a pause of this process, has outdated times.
+const COMPARISON_MAX: Duration = Duration::from_secs(60);
+
+pub(crate) struct ClockComparison {
+    pub client: Client,
+    pub peers: Peers,
+    pub seen: ImageHandle,
+    pub clock: Arc<TrustedClock>,
+}
+
+impl ClockComparison {
+    pub(crate) async fn run(self, shutdown: Shutdown) {
+        let mut rounds = tokio::time::interval(CLOCK_COMPARISON_INTERVAL);
+        rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            tokio::select! {
+                () = shutdown.stopped() => return,
+                () = async { rounds.tick().await; self.compare().await } => {}
+            }
+        }
+    }
+
+    async fn compare(&self) {
+        let began = Instant::now();
+        match join(self.client.compare_clocks(wall_time_ms()), self.ask_brokers()).await {
+            _ if began.elapsed() > COMPARISON_MAX => {}
+            (Ok(relayed), asked) => self.clock.compare(&voters(&relayed, &asked)),
+            (Err(error), _) => {
+                debug!(%error, "cannot compare this machine's clock with the coordinators'");
+            }
+        }
+    }
+
+    async fn ask_brokers(&self) -> Vec<i64> {
+        let own_id = self.peers.own_id();
+        let mut others: Vec<_> = self.seen.load().brokers.keys().copied().collect();
+        others.retain(|id| *id != own_id);
+        others.sort_by_key(|id| (*id < own_id, *id));
+        others.truncate(ASKED_BROKERS_MAX);
+        let answers = join_all(others.iter().map(|id| self.peers.ping(*id, ANSWER_TIMEOUT))).await;
+        answers.into_iter().flatten().flatten().collect()
+    }
+}
+
+/// The clocks by which this one is judged. `relayed` has the coordinator's, and then those of the
+/// other brokers that are connected to it, which may be among the `asked` ones.
+///
+/// A coordinator often shares its machine with a broker. So it counts only where the brokers could
+/// tie, or where there is no other.
+fn voters(relayed: &[i64], asked: &[i64]) -> Vec<i64> {
+    let (coordinator, its_brokers) = relayed.split_at(relayed.len().min(1));
+    let brokers = if its_brokers.len() > asked.len() { its_brokers } else { asked };
+    let is_needed = brokers.is_empty() || !brokers.len().is_multiple_of(2);
+    [brokers, if is_needed { coordinator } else { &[] }].concat()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::voters;
+
+    #[test]
+    fn no_broker_counts_twice_and_the_coordinator_breaks_ties() {
+        assert_eq!(voters(&[9], &[]), [9]);
+        assert_eq!(voters(&[9, 2], &[2]), [2, 9]);
+        assert_eq!(voters(&[9, 2], &[2, 3]), [2, 3]);
+        assert_eq!(voters(&[9, 2, 3, 4], &[2]), [2, 3, 4, 9], "3 and 4 did not answer");
+    }
+}

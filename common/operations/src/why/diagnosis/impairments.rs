@@ -1,0 +1,63 @@
+//! Brokers that run but make poor leaders: they cannot reach each other, cannot read a replica, or
+//! have a wrong clock.
+
+use ottla_diagnostics::report::{HistoryReport, clock_difference};
+
+use super::{FACTS_MAX, disks};
+use crate::why::answer::{Cause, Finding};
+use crate::why::evidence::{Evidence, names};
+use crate::why::words::{brokers, capital, command};
+
+fn reports(evidence: &Evidence) -> impl Iterator<Item = (i32, &HistoryReport)> {
+    let brokers = evidence.brokers.iter().filter(|(id, _)| evidence.depends_on(**id));
+    brokers.filter_map(|(id, broker)| Some((*id, broker.history.as_ref()?)))
+}
+
+pub(super) fn broken_link(evidence: &Evidence) -> Option<Finding> {
+    let all = reports(evidence)
+        .flat_map(|(from, report)| report.unreachable.iter().map(move |link| (from, link)));
+    let links: Vec<_> = all.filter(|(_, link)| evidence.depends_on(link.broker)).collect();
+    let sources_of = |to: i32| -> Vec<i32> {
+        links.iter().filter(|(_, link)| link.broker == to).map(|(from, _)| *from).collect()
+    };
+    let worst = links.iter().map(|(_, link)| link.broker).max_by_key(|to| sources_of(*to).len())?;
+    let sentence = capital(&format!(
+        "{} cannot reach broker {worst}, although it is registered with the coordinators.",
+        brokers(&sources_of(worst))
+    ));
+    let mut finding = Finding::of(Cause::BrokenLink, sentence);
+    for (from, link) in links.iter().take(FACTS_MAX) {
+        finding.now(format!("Broker {from} cannot reach broker {}: {}.", link.broker, link.reason));
+    }
+    let next_step = "Check the firewalls and routes between these brokers, and the advertised \
+                     addresses and the certificates of their inter-broker listener.";
+    Some(finding.advise(next_step, command("cluster status", &[])))
+}
+
+pub(super) fn unusable(evidence: &Evidence) -> Option<Finding> {
+    reports(evidence).find_map(|(id, report)| {
+        let hit = evidence.select(&|partition| {
+            let mut unusable = report.unusable.iter();
+            unusable
+                .any(|(topic, number)| *topic == partition.topic && *number == partition.partition)
+        });
+        let first = hit.first()?;
+        let sentence = format!("Broker {id} cannot read its copy of {}.", names(&hit));
+        let mut finding = Finding::of(Cause::UnusableReplica, sentence);
+        disks::add_warnings(evidence, &|broker| broker == id, &mut finding);
+        let next_step = format!("Check the disk of broker {id}. Its /health page has the details.");
+        Some(finding.advise(&next_step, command("topics describe {}", &[&first.topic])))
+    })
+}
+
+pub(super) fn wrong_clock(evidence: &Evidence) -> Option<Finding> {
+    let mut sentences = reports(evidence).filter_map(|(id, report)| {
+        Some(format!("The clock of broker {id} is {}.", clock_difference(report.clock_ahead_ms?)))
+    });
+    let mut finding = Finding::of(Cause::WrongClock, sentences.next()?);
+    sentences.take(FACTS_MAX).for_each(|sentence| finding.now(sentence));
+    let text = "Such a broker deletes nothing by age, and leads only where no other replica can.";
+    finding.now(text.to_owned());
+    let next_step = "Check the time services of the brokers and the coordinators.";
+    Some(finding.advise(next_step, command("cluster health", &[])))
+}
