@@ -37,6 +37,7 @@ use ottla_metadata::dynamic_config::DynamicConfig;
 use ottla_metadata::image::MetadataImage;
 use ottla_metadata::watcher::ImageHandle;
 use ottla_protocol::error_code::ErrorCode;
+use ottla_storage::trusted_clock::TrustedClock;
 use tracing::warn;
 
 pub use error::AdminError;
@@ -51,11 +52,22 @@ pub struct ClusterAdmin {
     image: ImageHandle,
     config: Arc<BrokerConfig>,
     dynamic: DynamicConfig,
+    clock: Arc<TrustedClock>,
 }
 
 impl ClusterAdmin {
-    pub fn new(client: Client, image: ImageHandle, dynamic: DynamicConfig) -> Self {
-        Self { client, image, config: dynamic.started_with().clone(), dynamic }
+    pub fn new(
+        client: Client,
+        image: ImageHandle,
+        dynamic: DynamicConfig,
+        clock: Arc<TrustedClock>,
+    ) -> Self {
+        Self { client, image, config: dynamic.started_with().clone(), dynamic, clock }
+    }
+
+    /// The wall time for what other brokers judge by their own clocks.
+    pub(crate) fn time_ms(&self) -> i64 {
+        self.clock.time_ms()
     }
 
     /// The time since this broker last heard from the coordinators.

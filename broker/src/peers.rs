@@ -20,6 +20,7 @@ use tokio::time::Instant;
 
 pub(crate) use catch_up::zxid;
 pub(crate) use dialler::{Dialler, PeerError};
+pub(crate) use ping::ping_field;
 
 /// For how long requests to a broker fail after a failed connect. Those that waited for the connect
 /// would otherwise try again one after the other, each for the whole timeout.

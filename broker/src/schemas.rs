@@ -23,7 +23,6 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use ottla_common::clock::wall_time_ms;
 use ottla_common::log_throttle::KeyedLogThrottle;
 use ottla_common::net::{host_of, host_port};
 use ottla_common::tasks;
@@ -336,7 +335,8 @@ impl Schemas {
         let record =
             |it: SchemaRecord| Record { key: it.key.into(), value: it.value.map(Into::into) };
         let records: Vec<Record> = records.iter().cloned().map(record).collect();
-        let batch = batches::encode(&records, BatchOptions::default(), wall_time_ms(), usize::MAX);
+        let batch =
+            batches::encode(&records, BatchOptions::default(), self.admin.time_ms(), usize::MAX);
         batch.map_err(|error| Setback::Final(store_error(&self.topic, &error)))
     }
 

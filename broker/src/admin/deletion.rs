@@ -8,7 +8,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_common::clock::wall_time_ms;
 use ottla_common::cluster_tree::{
     ConfigKind, ConfigOverrides, DeletedTopic, MirroredTopic, PartitionState, RemoteLog,
     TopicAssignment, TrashedPartition, TrashedTopic,
@@ -82,7 +81,7 @@ impl ClusterAdmin {
         is_exact: bool,
     ) -> Vec<Op> {
         let purge = purge || self.trash_retention_ms() == 0;
-        let record = record_of(topic, image);
+        let record = record_of(topic, image, self.time_ms());
         let mut ops = vec![topic_check(topic)];
         if is_exact && !purge {
             // A restore trusts the ISRs in the record, and continues above its leader epochs.
@@ -184,7 +183,7 @@ fn tombstone(id: TopicId, name: &str, pending: BTreeSet<BrokerId>, purge: bool) 
     create_node(DeletedTopic::path(id), tombstone.encode())
 }
 
-fn record_of(topic: &TopicImage, image: &MetadataImage) -> TrashedTopic {
+fn record_of(topic: &TopicImage, image: &MetadataImage, now_ms: i64) -> TrashedTopic {
     let partition = |partition: &PartitionImage| {
         let is_lagging = |id: &BrokerId| !partition.isr.contains(id) && !partition.elr.contains(id);
         TrashedPartition {
@@ -198,7 +197,7 @@ fn record_of(topic: &TopicImage, image: &MetadataImage) -> TrashedTopic {
     };
     TrashedTopic {
         name: topic.name.to_string(),
-        deleted_at_ms: wall_time_ms(),
+        deleted_at_ms: now_ms,
         partitions: topic.partitions.iter().map(partition).collect(),
         configs: (*image.topic_overrides(&topic.name)).clone(),
         mirror: image.mirrors.topic(&topic.name).map(|mirror| (**mirror).clone()),

@@ -170,6 +170,7 @@ pub(crate) fn take_up_duties(
         broker_epoch: broker_epoch.clone(),
         seen: seen.clone(),
         replicas: parts.replicas.clone(),
+        applied: parts.image.clone(),
         session_timeout_ms: parts.config.coordinator.session_timeout_ms.into(),
         found: parts.impairments.clone(),
     };

@@ -142,6 +142,7 @@ async fn delete_expired_tokens(parts: Arc<Parts>, shutdown: Shutdown) {
         loop {
             sleep(interval).await;
             if parts.image.load().controller == Some(parts.broker_id)
+                && parts.replicas.logs().clock().is_trusted()
                 && let Err(error) = parts.admin.delete_expired_tokens(wall_time_ms()).await
             {
                 warn!(%error, "cannot delete expired delegation tokens");

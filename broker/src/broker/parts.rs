@@ -112,7 +112,8 @@ pub(crate) async fn build(
     let transactions = transactions::start(settings, image.clone(), replicas.clone(), background);
     let verifying = peers.for_purpose(Purpose::Verifier);
     let verifier = Verifier::new(image.clone(), transactions.clone(), verifying, settings);
-    let admin = Arc::new(ClusterAdmin::new(client.clone(), image.clone(), dynamic.clone()));
+    let clock = replicas.logs().clock().clone();
+    let admin = Arc::new(ClusterAdmin::new(client.clone(), image.clone(), dynamic.clone(), clock));
     let share = SharesParts {
         dynamic: dynamic.clone(),
         image: image.clone(),
@@ -163,12 +164,17 @@ pub(crate) async fn build(
         background: background.clone(),
     };
     let parts = Arc::new(Parts::new(dynamic, image, replicas, services));
+    start_tasks(&parts, background);
+    Ok(Built { parts, limits, seen })
+}
+
+/// The tasks that need the assembled parts.
+fn start_tasks(parts: &Parts, background: &Shutdown) {
     let logs = parts.replicas.logs().clone();
     background.spawn(parts.searches.clone().index_keys(logs, background.clone()));
-    background.spawn(marker_sender(&parts).run(background.clone()));
+    background.spawn(marker_sender(parts).run(background.clone()));
     let (metrics, replicas) = (parts.metrics.clone(), parts.replicas.clone());
     background.spawn(sampling::run(metrics, replicas, parts.image.clone(), background.clone()));
-    Ok(Built { parts, limits, seen })
 }
 
 async fn until_first_image(

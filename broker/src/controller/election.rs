@@ -27,7 +27,8 @@
 //! With `eligible.leader.replicas.version` 0, no replica becomes eligible.
 //!
 //! Unless rule 3 finds an ISR member that has been running, the controller compares the replicas'
-//! logs before it writes the decision (`recoveries`).
+//! logs before it writes the decision (`recoveries`). Rule 6 does not compare, since the leader
+//! that is to hand over would win. It relies on replicas leaving the ELR when they lose records.
 
 use ottla_common::cluster_tree::{Condition, DiskCondition, PartitionState};
 use ottla_common::types::BrokerId;
@@ -174,7 +175,7 @@ impl<'a, P: Fn(BrokerId) -> Option<Presence>> PartitionElection<'a, P> {
         let is_locked_out = |broker| {
             in_sync.len() < self.needed(rules)
                 && self.partition.elr.contains(&broker)
-                && self.stays_in_sync(broker)
+                && self.is_available(broker)
                 && self.link(broker, leader) == Condition::Failed
         };
         let member = self.first_replica(|b| in_sync.contains(&b) && reason(b).is_some());

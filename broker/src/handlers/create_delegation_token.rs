@@ -13,7 +13,6 @@
 //! Missing: nothing.
 
 use ottla_common::acl::LoginGroups;
-use ottla_common::clock::wall_time_ms;
 use ottla_common::cluster_tree::DelegationToken;
 use ottla_common::principal::{Principal, USER};
 use ottla_common::scram::ScramMechanism;
@@ -88,7 +87,7 @@ async fn create(
     if owner.kind != USER || renewers.iter().any(|one| one.principal_type.as_str() != USER) {
         return Err(ErrorCode::InvalidPrincipalType);
     }
-    let (config, now_ms) = (&context.parts.config.sasl.tokens, wall_time_ms());
+    let (config, now_ms) = (&context.parts.config.sasl.tokens, context.parts.admin.time_ms());
     let max_at_ms = now_ms.saturating_add(limited(request.max_lifetime_ms, config.lifetime_max_ms));
     let token = DelegationToken {
         id: Uuid::random().map_err(|_| ErrorCode::UnknownServerError)?.to_string(),

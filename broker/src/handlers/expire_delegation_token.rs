@@ -10,7 +10,6 @@
 //!
 //! Missing: nothing.
 
-use ottla_common::clock::wall_time_ms;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::expire_delegation_token::{
     ExpireDelegationTokenRequest, ExpireDelegationTokenResponse,
@@ -38,7 +37,8 @@ async fn expire(
 ) -> Result<i64, ErrorCode> {
     let is_administrator = context.parts.authorizer.is_some()
         && context.is_authorized_unaudited(Operation::Alter, Resource::Cluster);
-    let (token, now_ms) = (managed(context, &request.hmac, is_administrator)?, wall_time_ms());
+    let (token, now_ms) =
+        (managed(context, &request.hmac, is_administrator)?, context.parts.admin.time_ms());
     if request.expiry_time_period_ms >= 0 {
         return expire_after(context, &token, now_ms, request.expiry_time_period_ms).await;
     }

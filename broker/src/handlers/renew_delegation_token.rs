@@ -10,7 +10,6 @@
 //!
 //! Missing: nothing.
 
-use ottla_common::clock::wall_time_ms;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::renew_delegation_token::{
     RenewDelegationTokenRequest, RenewDelegationTokenResponse,
@@ -35,5 +34,5 @@ async fn renew(context: &Context, request: &RenewDelegationTokenRequest) -> Resu
     let token = managed(context, &request.hmac, false)?;
     let period_ms =
         limited(request.renew_period_ms, context.parts.config.sasl.tokens.expiry_time_ms);
-    expire_after(context, &token, wall_time_ms(), period_ms).await
+    expire_after(context, &token, context.parts.admin.time_ms(), period_ms).await
 }

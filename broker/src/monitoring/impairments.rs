@@ -12,7 +12,7 @@ const LISTED_LOADS_MAX: usize = 10;
 pub(super) fn gauges(parts: &Parts) -> [GaugeFigure; 3] {
     let found = parts.impairments.load();
     [
-        ("wrong_clock", "Whether this broker's clock disagrees with most others", {
+        ("wrong_clock", "Whether no majority of the clocks agrees with this broker's", {
             f64::from(found.clock_ahead_ms.is_some())
         }),
         ("unreachable_brokers", "Registered brokers that this one cannot reach", {

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ottla_common::clock::wall_time_ms;
 use ottla_common::types::BrokerId;
 use ottla_common::verification::Verification;
 use ottla_metadata::image::{MetadataImage, TopicImage};
@@ -131,7 +130,7 @@ async fn attempt(
                 partition: source.partition,
                 log: copies_records.then_some::<&dyn RecordSource>(&log),
                 size_max: usize::try_from(config.max_message_bytes).unwrap_or(usize::MAX),
-                now_ms: wall_time_ms(),
+                now_ms: leader.partition.replica().clock().time_ms(),
             };
             (dead_letters::build(origin, records), log.missed.get())
         };

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use ottla_common::clock::wall_time_ms;
 use ottla_metadata::config::OffsetReset;
 use ottla_protocol::ErrorCode;
 use ottla_share::coordinator::StateCall;
@@ -140,7 +139,9 @@ async fn first_offset(leader: &ShareLeader) -> Result<i64, Refusal> {
     let timestamp = match config.auto_offset_reset {
         OffsetReset::Latest => LATEST,
         OffsetReset::Earliest => EARLIEST,
-        OffsetReset::ByDuration(age_ms) => wall_time_ms().saturating_sub(age_ms).max(0),
+        OffsetReset::ByDuration(age_ms) => {
+            leader.partition.replica().clock().time_ms().saturating_sub(age_ms).max(0)
+        }
     };
     let find = |timestamp| leader.partition.list_offset(timestamp, Isolation::ReadUncommitted);
     loop {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use ottla_common::clock::{monotonic_ms, wall_time_ms};
+use ottla_common::clock::monotonic_ms;
 use ottla_common::problems::Problems;
 use ottla_common::tasks;
 use ottla_common::types::Zxid;
@@ -229,7 +229,7 @@ impl ShareLeader {
     /// The offset at which a fetch would begin, if it may find something.
     fn next_offset(&self, records: &SharePartition) -> Option<i64> {
         let end_offset = self.partition.upper_bound(reader(records.config().is_read_committed));
-        records.next_offset(end_offset, now())
+        records.next_offset(end_offset, now(&self.partition))
     }
 
     /// Estimates what a fetch would find, for `min_bytes`. An error counts as enough.
@@ -274,7 +274,7 @@ impl ShareLeader {
             Stage::Active(active) => &mut **active,
             Stage::Closed(refusal) => return Err(*refusal),
         };
-        let (image, now) = (self.surroundings.image.load(), now());
+        let (image, now) = (self.surroundings.image.load(), now(&self.partition));
         if std::mem::replace(configured_at, image.zxid) != image.zxid {
             records.configure(self.config(&image));
         }
@@ -299,7 +299,7 @@ impl ShareLeader {
         // The time is taken before the fetch is woken, so that nothing becomes due unnoticed.
         let mut sleep = longest;
         if let Stage::Active(active) = &mut *self.stage.lock() {
-            let now = now();
+            let now = now(&self.partition);
             let next = active.records.next_event_in_ms(now).map(Duration::from_millis);
             sleep = next.map_or(longest, |next| next.min(longest));
             let sleep_ms = u64::try_from(sleep.as_millis()).unwrap_or(u64::MAX);
@@ -365,7 +365,11 @@ impl ShareLeader {
     }
 }
 
-fn now() -> Now {
+fn now(partition: &Partition) -> Now {
     // Nothing is deleted by this clock.
-    Now { monotonic_ms: monotonic_ms(), wall_time_ms: wall_time_ms(), is_clock_trusted: false }
+    Now {
+        monotonic_ms: monotonic_ms(),
+        wall_time_ms: partition.replica().clock().time_ms(),
+        is_clock_trusted: false,
+    }
 }

@@ -30,6 +30,10 @@ use crate::limits::{CLOCK_DIFFERENCE_MAX_MS, CLOCK_JUMP_HOLD_MS, CLOCK_WARNING_I
 
 const NO_MAJORITY: i64 = i64::MIN;
 
+/// It takes a coordinator and two brokers to outvote a clock that has not jumped. A coordinator
+/// and one broker may share a machine, and the brokers alone may share a time service.
+const OUTVOTING_CLOCKS_MIN: usize = 3;
+
 /// This machine's clock, and what others show. Shared by everything that deletes by age.
 #[derive(Debug)]
 pub struct TrustedClock {
@@ -107,7 +111,7 @@ impl TrustedClock {
         doubt.is_none()
     }
 
-    /// Compares this clock with the wall times of others; empty if none is known.
+    /// Compares this clock with the wall times of others, a coordinator's first.
     pub fn compare(&self, others_wall_ms: &[i64]) {
         let mut state = self.state.lock();
         let now_ms = self.clock.monotonic_ms();
@@ -122,7 +126,7 @@ impl TrustedClock {
         self.majority_ms.store(state.majority_ms().unwrap_or(NO_MAJORITY), Ordering::Relaxed);
     }
 
-    /// The time of most clocks, if this one shows another.
+    /// The cluster's time, if this clock is known to be wrong.
     pub fn corrected_time_ms(&self) -> Option<i64> {
         let majority_ms = self.majority_ms.load(Ordering::Relaxed);
         let time_ms = majority_ms.saturating_add_unsigned(self.clock.monotonic_ms());
@@ -133,6 +137,13 @@ impl TrustedClock {
     /// The time for the timestamps of records.
     pub fn time_ms(&self) -> i64 {
         self.corrected_time_ms().unwrap_or_else(|| self.clock.wall_time_ms())
+    }
+
+    /// While clocks disagree: the time that [`Self::time_ms`] does not show.
+    pub fn disputed_time_ms(&self) -> Option<i64> {
+        let own_ms = self.clock.wall_time_ms();
+        let others_ms = || Some(own_ms.saturating_sub(self.disagreement_ms()?));
+        self.corrected_time_ms().map(|_| own_ms).or_else(others_ms)
     }
 
     /// How far this clock is ahead of those that differ from it, unless most agree with it.
@@ -176,14 +187,12 @@ impl State {
 
     /// What most clocks show. A clock that has jumped away from the others votes with its old time.
     fn majority_ms(&self) -> Option<i64> {
-        self.heard_ms.first()?;
+        let coordinator_ms = *self.heard_ms.first()?;
+        let votes = self.heard_ms.iter().filter(|time_ms| agree(coordinator_ms, **time_ms)).count();
+        let outvotes = votes >= OUTVOTING_CLOCKS_MIN && 2 * votes > self.heard_ms.len() + 1;
         let mut own = self.jump.map(|jump| jump.to_ms).into_iter().chain([self.own_ms]);
-        let outvotes_all = |time_ms: &i64| {
-            let agreeing = self.heard_ms.iter().filter(|other_ms| agree(*time_ms, **other_ms));
-            2 * agreeing.count() > self.heard_ms.len() + 1
-        };
-        own.find(|own_ms| is_majority(*own_ms, &self.heard_ms))
-            .or_else(|| self.heard_ms.iter().copied().find(outvotes_all))
+        let confirmed_ms = own.find(|own_ms| is_majority(*own_ms, &self.heard_ms));
+        confirmed_ms.or(outvotes.then_some(coordinator_ms))
     }
 
     fn accept(&mut self, own_ms: i64) {
@@ -330,13 +339,25 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_was_wrong_from_the_start_is_corrected_only_by_a_majority() {
+    fn only_a_coordinator_and_two_brokers_outvote_a_clock_that_has_not_jumped() {
         let (_, clock) = machine();
-        let right_ms = NOW_MS + TEN_DAYS_MS;
-        clock.compare(&[right_ms]);
-        assert_eq!((clock.time_ms(), clock.disagreement_ms()), (NOW_MS, Some(-TEN_DAYS_MS)));
-        clock.compare(&[right_ms; 2]);
-        assert_eq!(clock.time_ms(), right_ms);
+        let other_ms = NOW_MS + TEN_DAYS_MS;
+        for heard in [&[other_ms][..], &[other_ms; 2], &[NOW_MS, other_ms, other_ms, other_ms]] {
+            clock.compare(heard);
+            assert_eq!((clock.time_ms(), clock.disputed_time_ms()), (NOW_MS, Some(other_ms)));
+            assert!(!clock.is_trusted());
+        }
+        clock.compare(&[other_ms; 3]);
+        assert_eq!((clock.time_ms(), clock.disputed_time_ms()), (other_ms, Some(NOW_MS)));
+    }
+
+    #[test]
+    fn two_brokers_of_three_that_jump_together_are_both_wrong() {
+        let (time, clock) = machine();
+        clock.compare(&[NOW_MS; 3]);
+        time.set_wall_time_ms(NOW_MS + TEN_DAYS_MS);
+        clock.compare(&[NOW_MS, NOW_MS + TEN_DAYS_MS, NOW_MS]);
+        assert_eq!(clock.corrected_time_ms(), Some(NOW_MS));
     }
 
     /// Both clocks run while a machine is suspended.

@@ -39,7 +39,7 @@ pub struct HistoryReport {
     pub dirs: Vec<DirReport>,
     /// Some of the broker's replicas that it cannot open or read, as topic and partition.
     pub unusable: Vec<(String, i32)>,
-    /// If the broker's clock is wrong: how far it is ahead of the others.
+    /// Unless most clocks agree with the broker's: how far it is ahead of the others.
     pub clock_ahead_ms: Option<i64>,
     pub unreachable: Vec<UnreachableBroker>,
     /// Whether a listener has no key of its OAuth provider, so that no token logs in there.

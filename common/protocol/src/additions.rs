@@ -88,7 +88,7 @@ pub enum OwnRequest {
     RegistryLog,
     /// A zxid. The broker answers the carrier once its metadata includes that change.
     CatchUp,
-    /// Empty, and the broker's wall time.
+    /// The wall times of the two brokers.
     Ping,
     /// `HistoryQuery` and `HistoryReport`. The report has only what the client may describe.
     History,

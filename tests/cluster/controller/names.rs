@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use ottla_broker::admin::configs::ConfigChange;
 use ottla_broker::admin::{ClusterAdmin, TopicSpec};
+use ottla_common::clock::wall_time_ms;
 use ottla_common::cluster_tree::{BrokerRegistration, ConfigKind, ConfigOverrides, PARENT_PATHS};
 use ottla_common::coordination::client::{Client, ClientConfig};
 use ottla_common::coordination::protocol::CreateMode;
@@ -21,6 +22,7 @@ use ottla_metadata::dynamic_config::DynamicConfig;
 use ottla_metadata::image::MetadataImage;
 use ottla_metadata::watcher::{ImageHandle, Publishers, TreeCallbacks, follow, image_channel};
 use ottla_protocol::ErrorCode;
+use ottla_storage::trusted_clock::TrustedClock;
 use tempfile::TempDir;
 
 /// The timeout for everything that a test waits for.
@@ -82,8 +84,16 @@ impl Fixture {
 }
 
 fn admin(client: &Client, image: &ImageHandle) -> ClusterAdmin {
+    admin_with_clock(client, image, Arc::default())
+}
+
+fn admin_with_clock(
+    client: &Client,
+    image: &ImageHandle,
+    clock: Arc<TrustedClock>,
+) -> ClusterAdmin {
     let config = BrokerConfig::from_properties([("node.id", "1"), ("log.dirs", "unused")]).unwrap();
-    ClusterAdmin::new(client.clone(), image.clone(), DynamicConfig::new(Arc::new(config)))
+    ClusterAdmin::new(client.clone(), image.clone(), DynamicConfig::new(Arc::new(config)), clock)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -144,5 +154,18 @@ async fn a_new_topic_does_not_inherit_the_configuration_of_a_deleted_one() {
         assert_eq!(held, configs);
         fixture.admin.remove_topic(image.topic("t").unwrap(), false).await.unwrap();
     }
+    fixture.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_broker_whose_clock_is_behind_dates_a_deletion_by_the_other_clocks() {
+    let fixture = Fixture::start().await;
+    fixture.create(&[]).await;
+    let right_ms = wall_time_ms() + 10 * 24 * 3_600_000;
+    let clock = Arc::<TrustedClock>::default();
+    clock.compare(&[right_ms; 3]);
+    let behind = admin_with_clock(&fixture.client, &fixture.image, clock);
+    behind.remove_topic(fixture.image.load().topic("t").unwrap(), false).await.unwrap();
+    assert!(fixture.image.load().trashed_as("t")[0].1.deleted_at_ms >= right_ms);
     fixture.stop().await;
 }

@@ -12,19 +12,24 @@ from . import processes
 AHEAD_S = 10
 
 
-def jumps(cluster):
-    """The number of clock jumps in the servers' logs."""
+def logged(cluster, words):
+    """How many lines of the servers' logs have these words."""
     with open(cluster.log_path, errors="replace") as log:
-        return sum("clock has jumped" in line for line in log)
+        return sum(words in line for line in log)
+
+
+def shift(cluster, place, to, words):
+    before = logged(cluster, words)
+    cluster.network.shift(place, to)
+    until(lambda: logged(cluster, words) > before, f"the broker logs that its {words}")
 
 
 def ahead(cluster):
     """The clock of a broker is ten days ahead for ten seconds, which is longer than the retention time"""
-    place, before = ("broker", random.choice(NODES)), jumps(cluster)
-    cluster.network.shift(place, "+10d")
-    until(lambda: jumps(cluster) > before, "the broker has noticed the jump")
+    place = "broker", random.choice(NODES)
+    shift(cluster, place, "+10d", "clock has jumped")
     time.sleep(AHEAD_S)
-    cluster.network.shift(place, "+0")
+    shift(cluster, place, "+0", "clock is trusted again")
 
 
 def behind(cluster):

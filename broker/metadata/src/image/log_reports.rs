@@ -92,7 +92,8 @@ impl MetadataImage {
     ) -> bool {
         let disk = |id| self.disk_of(id, topic, partition);
         let link = self.impairments_of(follower, topic, partition).link_to(leader);
-        disk(follower).may_join(disk(leader), is_needed) && (is_needed || link != Condition::Failed)
+        disk(follower).may_join(disk(leader), is_needed)
+            && (is_needed || link == Condition::Working)
     }
 
     fn has_registration(&self, broker: BrokerId, broker_epoch: BrokerEpoch) -> bool {

@@ -67,14 +67,10 @@ impl ClockComparison {
 
 /// The clocks by which this one is judged. `relayed` has the coordinator's, and then those of the
 /// other brokers that are connected to it, which may be among the `asked` ones.
-///
-/// A coordinator often shares its machine with a broker. So it counts only where the brokers could
-/// tie, or where there is no other.
 fn voters(relayed: &[i64], asked: &[i64]) -> Vec<i64> {
     let (coordinator, its_brokers) = relayed.split_at(relayed.len().min(1));
     let brokers = if its_brokers.len() > asked.len() { its_brokers } else { asked };
-    let is_needed = brokers.is_empty() || !brokers.len().is_multiple_of(2);
-    [brokers, if is_needed { coordinator } else { &[] }].concat()
+    [coordinator, brokers].concat()
 }
 
 #[cfg(test)]
@@ -82,10 +78,9 @@ mod tests {
     use super::voters;
 
     #[test]
-    fn no_broker_counts_twice_and_the_coordinator_breaks_ties() {
+    fn the_coordinator_comes_first_and_no_broker_counts_twice() {
         assert_eq!(voters(&[9], &[]), [9]);
-        assert_eq!(voters(&[9, 2], &[2]), [2, 9]);
-        assert_eq!(voters(&[9, 2], &[2, 3]), [2, 3]);
-        assert_eq!(voters(&[9, 2, 3, 4], &[2]), [2, 3, 4, 9], "3 and 4 did not answer");
+        assert_eq!(voters(&[9, 2], &[2, 3]), [9, 2, 3]);
+        assert_eq!(voters(&[9, 2, 3, 4], &[2]), [9, 2, 3, 4], "3 and 4 did not answer");
     }
 }

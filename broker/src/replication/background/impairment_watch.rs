@@ -40,7 +40,7 @@ const CLOCK_TIMEOUT_MS: u64 = CLOCK_COMPARISON_INTERVAL.as_secs() * 1_000 + 3_00
 pub(crate) struct OwnImpairments {
     clock: Condition,
     links: Vec<TroubledLink>,
-    /// If the clock is wrong: how far it is ahead of the others.
+    /// Unless most clocks agree with this one: how far it is ahead of the others.
     pub clock_ahead_ms: Option<i64>,
     /// The brokers to which the link has failed, and how the last ping did.
     pub unreachable: BTreeMap<BrokerId, String>,
@@ -84,6 +84,8 @@ pub(crate) struct ImpairmentWatch {
     pub broker_epoch: watch::Receiver<Option<BrokerEpoch>>,
     /// The newest image, which does not wait for this broker's disks.
     pub seen: ImageHandle,
+    /// The one from which `peers` takes its addresses.
+    pub applied: ImageHandle,
     pub replicas: Arc<ReplicaManager>,
     /// Another broker may be silent to this one for as long as to the coordinators.
     pub session_timeout_ms: u64,
@@ -105,6 +107,7 @@ impl ImpairmentWatch {
         let mut watched = Watched {
             links: LinkJudges::new(self.peers.own_id(), timeout_ms),
             clock: ConditionJudge::default(),
+            agreement: ConditionJudge::default(),
             ping_errors: BTreeMap::new(),
             looks: 0,
         };
@@ -131,16 +134,24 @@ impl ImpairmentWatch {
     fn look(&self, watched: &mut Watched) {
         let before = self.found.load_full();
         let answered = self.peers.take_answered();
-        watched.links.observe(&self.seen.load(), |id| answered.contains(&id), LOOK_INTERVAL_MS);
+        let [seen, applied] = [&self.seen, &self.applied].map(ImageHandle::load);
+        // A disk that hangs keeps a new registration from being applied. That is no broken link.
+        let is_unapplied = |id| seen.brokers.get(&id) != applied.brokers.get(&id);
+        let is_fine = |id| answered.contains(&id) || is_unapplied(id);
+        watched.links.observe(&seen, is_fine, LOOK_INTERVAL_MS);
         let links = watched.links.troubled();
         let failed = links.iter().filter(|link| link.condition == Condition::Failed);
         let error_of = |id| watched.ping_errors.get(&id).cloned().unwrap_or_default();
         let unreachable = failed.map(|link| (link.to, error_of(link.to))).collect();
 
-        let ahead_ms = self.replicas.logs().clock().disagreement_ms();
-        watched.clock.observe(ahead_ms.is_none(), LOOK_INTERVAL_MS, CLOCK_TIMEOUT_MS);
+        let trusted = self.replicas.logs().clock();
+        let is_wrong = trusted.corrected_time_ms().is_some();
+        watched.clock.observe(!is_wrong, LOOK_INTERVAL_MS, CLOCK_TIMEOUT_MS);
         let clock = watched.clock.condition();
-        let clock_ahead_ms = ahead_ms.filter(|_| clock == Condition::Failed);
+        let ahead_ms = trusted.disagreement_ms();
+        watched.agreement.observe(ahead_ms.is_none(), LOOK_INTERVAL_MS, CLOCK_TIMEOUT_MS);
+        let has_lasted = watched.agreement.condition() == Condition::Failed;
+        let clock_ahead_ms = ahead_ms.filter(|_| has_lasted);
 
         watched.looks += 1;
         let unreadable = if watched.looks.is_multiple_of(LOOKS_PER_SCAN) {
@@ -191,7 +202,11 @@ impl ImpairmentWatch {
 /// What one look passes on to the next.
 struct Watched {
     links: LinkJudges,
+    /// Leaders move only if this clock is known to be wrong. Otherwise they might move to the one
+    /// that is, which would delete records by it.
     clock: ConditionJudge,
+    /// The operator is told of any disagreement.
+    agreement: ConditionJudge,
     ping_errors: BTreeMap<BrokerId, String>,
     looks: u64,
 }

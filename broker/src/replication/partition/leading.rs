@@ -5,7 +5,7 @@
 //! certainly alive. If not, another leader may have been elected, and only the followers can prove
 //! that none was (see [`succession`](crate::replication::rules::leadership::succession)).
 
-use ottla_common::clock::{monotonic_ms, wall_time_ms};
+use ottla_common::clock::monotonic_ms;
 use ottla_common::types::{BrokerEpoch, BrokerId};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_storage::error::AppendError;
@@ -117,14 +117,14 @@ impl<'a> Leading<'a> {
                 LeaderAppend { leader_epoch, origin, now_ms, verification, may_reuse_sequence };
             log.append_watched(|local| local.append_as_leader(records, append))
         };
-        let corrected_ms = self.replica.clock().corrected_time_ms();
-        let appended = match corrected_ms.map(|now_ms| append(records.clone(), now_ms)) {
-            // Either clock may vouch for a timestamp: all may have been set since their comparison.
-            None | Some(Err(AppendError::InvalidTimestamp { .. })) => {
-                append(records, wall_time_ms())
-            }
-            Some(appended) => appended,
-        };
+        let clock = self.replica.clock();
+        let mut appended = append(records.clone(), clock.time_ms());
+        // Producers do not retry this error, so either of two clocks may vouch for a timestamp.
+        if matches!(appended, Err(AppendError::InvalidTimestamp { .. }))
+            && let Some(now_ms) = clock.disputed_time_ms()
+        {
+            appended = append(records, now_ms);
+        }
         appended.map_err(|error| AppendRefused::from_storage(error, log.log_start_offset()))
     }
 

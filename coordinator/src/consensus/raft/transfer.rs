@@ -121,7 +121,9 @@ impl Raft {
         if self.is_lone_voter() || self.persistence.is_idle() {
             return;
         }
-        self.disk_is_stalled = true;
+        if !std::mem::replace(&mut self.disk_is_stalled, true) && self.leading.is_some() {
+            tracing::info!("handing over the leadership: other members' disks are much faster");
+        }
         if self.leading.is_some()
             && self.transfer_leadership(None, now_ms) == Err(TransferRefused::NobodyElse)
         {

@@ -56,8 +56,7 @@ pub(super) fn wrong_clock(evidence: &Evidence) -> Option<Finding> {
     });
     let mut finding = Finding::of(Cause::WrongClock, sentences.next()?);
     sentences.take(FACTS_MAX).for_each(|sentence| finding.now(sentence));
-    let text = "Such a broker deletes nothing by age, and leads only where no other replica can.";
-    finding.now(text.to_owned());
-    let next_step = "Check the time services of the brokers and the coordinators.";
+    finding.now("Such a broker deletes nothing by age.".to_owned());
+    let next_step = "Check the time services of all brokers and coordinators.";
     Some(finding.advise(next_step, command("cluster health", &[])))
 }
