@@ -307,6 +307,7 @@ impl Assignments {
                 followed.intake.close();
             }
             let id = followed.intake.open(request_number);
+            followed.intake.note_report();
             self.sent_count += usize::from(followed.sent.is_none());
             followed.sent = Some(state);
             self.throttled.remove(&key);

@@ -371,6 +371,9 @@ impl Fetcher {
     fn take_partition(&self, recipient: &Recipient, data: PartitionData) {
         let Recipient { ref partition, leader_epoch, .. } = *recipient;
         let key = key_of(partition);
+        if data.diverging_epoch.epoch >= 0 && !recipient.intake.may_truncate() {
+            return self.assignments.lock().restart(key);
+        }
         // Anything but an append may need a sync, which would hold up all partitions.
         let only_appends = data.error_code == 0 && data.diverging_epoch.epoch < 0;
         if partition.log().is_stalled()

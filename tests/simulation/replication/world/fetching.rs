@@ -104,6 +104,9 @@ impl Link {
             return None;
         }
         let is_same = std::mem::replace(&mut self.reported, wanted) == wanted && !is_urgent;
+        if !is_same && wanted.is_some() {
+            self.intake.note_report();
+        }
         self.next_request += 1;
         Some(FetchRequest {
             link: self.id,
@@ -220,6 +223,7 @@ impl ReplicationWorld {
         let epoch = *epoch;
         match answer {
             Answer::Error => link.pause(self.now + 2),
+            Answer::Diverging(_) if !link.intake.may_truncate() => link.intake.close(),
             Answer::Diverging(diverging) => {
                 link.intake.close();
                 self.cut(at, epoch, diverging)?;

@@ -102,6 +102,8 @@ impl Cursor {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Intake {
     stream: Option<u64>,
+    /// How many positions were reported in it.
+    reports: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -124,7 +126,19 @@ impl Intake {
     }
 
     pub fn close(&mut self) {
-        self.stream = None;
+        *self = Self::default();
+    }
+
+    pub fn note_report(&mut self) {
+        self.reports += 1;
+    }
+
+    /// Whether to obey an answer that the logs diverge. If not, a new stream has to ask again.
+    ///
+    /// The leader of a mirror may copy the same records from the source just after that answer. It
+    /// then counts a later report, and commits what the follower would cut.
+    pub fn may_truncate(&self) -> bool {
+        self.reports <= 1
     }
 
     /// Judges the response to the request with this number. A leader that does not know the
@@ -192,6 +206,19 @@ mod tests {
     fn an_older_follower_gets_records_only_from_its_reported_position() {
         let cursor = ahead(None, false);
         assert_eq!((cursor.end(), cursor.waits(8), cursor.waits(9)), (at(10), true, false));
+    }
+
+    #[test]
+    fn a_follower_cuts_nothing_that_a_later_report_may_have_committed() {
+        let mut intake = Intake::default();
+        for request in [1, 3] {
+            intake.open(request);
+            intake.note_report();
+            assert!(intake.may_truncate());
+            intake.note_report();
+            assert!(!intake.may_truncate());
+            intake.close();
+        }
     }
 
     #[test]
