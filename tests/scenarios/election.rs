@@ -10,6 +10,7 @@
 //! clock STATE ID... brokers report their clocks: working, suspect, failed
 //! link STATE A>B... brokers A report their links to brokers B, with the same states
 //! unreadable ID     a broker reports that it cannot read its replica
+//! vouch ID          a broker reports that its log cannot have lost records unnoticed
 //! bounce ID...      brokers restart before the controller sees them missing
 //! leave ID...       brokers announce their shutdown
 //! isr ID,...        the leader writes this ISR
@@ -103,6 +104,7 @@ impl World {
                 }
             }
             ["unreadable", id] => self.impairments(id).is_unreadable = true,
+            ["vouch", id] => self.brokers.get_mut(&ids(id)[0]).unwrap().vouches_for_log = true,
             ["isr", list] => self.set_isr(ids(list)),
             ["lost", id] => self.lose_log(ids(id)[0]),
             ["min", number] => {

@@ -81,7 +81,9 @@ impl ClusterAdmin {
         is_exact: bool,
     ) -> Vec<Op> {
         let purge = purge || self.trash_retention_ms() == 0;
-        let record = record_of(topic, image, self.time_ms());
+        // While clocks disagree, the later time keeps the topic in the trash for long enough.
+        let now_ms = self.time_ms().max(self.clock.disputed_time_ms().unwrap_or(0));
+        let record = record_of(topic, image, now_ms);
         let mut ops = vec![topic_check(topic)];
         if is_exact && !purge {
             // A restore trusts the ISRs in the record, and continues above its leader epochs.

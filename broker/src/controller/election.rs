@@ -28,7 +28,7 @@
 //!
 //! Unless rule 3 finds an ISR member that has been running, the controller compares the replicas'
 //! logs before it writes the decision (`recoveries`). Rule 6 does not compare, since the leader
-//! that is to hand over would win. It relies on replicas leaving the ELR when they lose records.
+//! that is to hand over would win. Instead an eligible replica has to vouch for its log.
 
 use ottla_common::cluster_tree::{Condition, DiskCondition, PartitionState};
 use ottla_common::types::BrokerId;
@@ -176,6 +176,7 @@ impl<'a, P: Fn(BrokerId) -> Option<Presence>> PartitionElection<'a, P> {
             in_sync.len() < self.needed(rules)
                 && self.partition.elr.contains(&broker)
                 && self.is_available(broker)
+                && (self.presence)(broker).is_some_and(|presence| presence.vouches_for_log)
                 && self.link(broker, leader) == Condition::Failed
         };
         let member = self.first_replica(|b| in_sync.contains(&b) && reason(b).is_some());

@@ -8,7 +8,7 @@
 //! A replica that takes over never yields back while the reports stay the same. Its disk is fit,
 //! and unless the leader's disk was the reason, it is no worse in its links and its log.
 
-use ottla_common::cluster_tree::{Condition, DiskCondition, Impairments};
+use ottla_common::cluster_tree::{Condition, DiskCondition, Impairments, LogHistory};
 use ottla_common::types::{BrokerEpoch, BrokerId, TopicId};
 use ottla_metadata::image::MetadataImage;
 
@@ -23,6 +23,9 @@ pub struct Presence {
     pub awaits_keys: bool,
     pub disk: DiskCondition,
     pub impairments: Impairments,
+    /// It has reported its log, and cannot have lost records unnoticed: since it was last in sync,
+    /// it has kept running or was stopped cleanly.
+    pub vouches_for_log: bool,
 }
 
 impl Presence {
@@ -35,6 +38,10 @@ impl Presence {
             awaits_keys: broker.awaits_keys,
             disk: image.disk_of(id, topic, partition),
             impairments: image.impairments_of(id, topic, partition),
+            vouches_for_log: image.reported_log(id, topic, partition).is_some_and(|log| {
+                matches!(log.history, LogHistory::Running | LogHistory::Closed)
+                    && log.lost_from.is_none()
+            }),
         })
     }
 }

@@ -4,12 +4,13 @@
 //! One wrong clock must not delete what the rest of the cluster keeps. Records beyond
 //! `retention.ms`, tombstones, producer IDs and group offsets are removed only while this machine's
 //! clock
-//! - agrees with most clocks that the broker knows, including its own: it asks other brokers and
-//!   a coordinator every few seconds; and
+//! - agrees with most clocks, including its own, in two counts: of its coordinator and the brokers
+//!   that are connected to that, and of its coordinator and the brokers that it asks itself. In the
+//!   first, the coordinator weighs more against brokers that share a bad time service; and
 //! - has not jumped. A jump shows against the monotonic clock at once, also if all processes share
-//!   a machine and there is nothing to compare with. The clock is trusted again when it jumps back,
-//!   when the other clocks had shown the new time before the jump (so correcting a wrong clock
-//!   costs nothing), or when the new time has held for [`CLOCK_JUMP_HOLD_MS`].
+//!   a machine and there is nothing to compare with. The clock is trusted again when it returns,
+//!   when it was set back to what the others show, or when the new time has held for
+//!   [`CLOCK_JUMP_HOLD_MS`]. A jump forward always waits: the others may only have jumped first.
 //!
 //! This does not detect a clock that was wrong when the broker started and that no other clock
 //! contradicts, most clocks being wrong in the same way, or wrong timestamps from producers. When
@@ -51,8 +52,10 @@ struct State {
     own_ms: i64,
     /// The other clocks that this one is judged by: `heard_ms`, but not updated during a jump.
     others_ms: Vec<i64>,
-    /// The other clocks in the latest comparison.
+    /// The clocks that the coordinator has relayed in the latest comparison.
     heard_ms: Vec<i64>,
+    /// The coordinator's clock, and then those of as many brokers as are known.
+    voters_ms: Vec<i64>,
     /// Nothing is deleted before the first comparison.
     awaits_comparison: bool,
     /// A jump of this machine's clock that is not accepted yet.
@@ -88,6 +91,7 @@ impl TrustedClock {
             own_ms: difference(clock.wall_time_ms(), clock.monotonic_ms()),
             others_ms: Vec::new(),
             heard_ms: Vec::new(),
+            voters_ms: Vec::new(),
             awaits_comparison: false,
             jump: None,
             warned_at_ms: None,
@@ -111,14 +115,20 @@ impl TrustedClock {
         doubt.is_none()
     }
 
-    /// Compares this clock with the wall times of others, a coordinator's first.
-    pub fn compare(&self, others_wall_ms: &[i64]) {
+    /// Compares this clock with the wall times of others. `relayed_ms` has the coordinator's, and
+    /// then those of its other brokers, which may be among the ones that were asked directly.
+    pub fn compare(&self, relayed_ms: &[i64], asked_ms: &[i64]) {
         let mut state = self.state.lock();
         let now_ms = self.clock.monotonic_ms();
         // Look for a jump before the new times replace the old ones: other clocks of the same
         // machine have jumped too.
         state.look(difference(self.clock.wall_time_ms(), now_ms), now_ms);
-        state.heard_ms = others_wall_ms.iter().map(|wall| difference(*wall, now_ms)).collect();
+        state.heard_ms = relayed_ms.iter().map(|wall| difference(*wall, now_ms)).collect();
+        state.voters_ms = state.heard_ms.clone();
+        if asked_ms.len() + 1 >= relayed_ms.len() {
+            state.voters_ms.truncate(1);
+            state.voters_ms.extend(asked_ms.iter().map(|wall| difference(*wall, now_ms)));
+        }
         if state.jump.is_none() {
             state.others_ms = state.heard_ms.clone();
         }
@@ -149,8 +159,9 @@ impl TrustedClock {
     /// How far this clock is ahead of those that differ from it, unless most agree with it.
     pub fn disagreement_ms(&self) -> Option<i64> {
         let own_ms = difference(self.clock.wall_time_ms(), self.clock.monotonic_ms());
-        let heard_ms = &self.state.lock().heard_ms;
-        (!is_majority(own_ms, heard_ms)).then(|| ahead_of(own_ms, heard_ms))
+        let state = self.state.lock();
+        let mut counts = [&state.voters_ms, &state.heard_ms].into_iter();
+        Some(ahead_of(own_ms, counts.find(|others_ms| !is_majority(own_ms, others_ms))?))
     }
 }
 
@@ -167,7 +178,10 @@ impl State {
     fn look(&mut self, own_ms: i64, now_ms: u64) -> Option<Doubt> {
         if agree(own_ms, self.own_ms) {
             self.accept(own_ms);
-        } else if !self.others_ms.is_empty() && is_majority(own_ms, &self.others_ms) {
+        } else if own_ms < self.own_ms
+            && !self.others_ms.is_empty()
+            && is_majority(own_ms, &self.others_ms)
+        {
             info!("this machine's clock was set to what the others in the cluster show");
             self.accept(own_ms);
         } else {
@@ -181,17 +195,19 @@ impl State {
         if self.awaits_comparison {
             return Some(Doubt::NotCompared);
         }
-        let (others, ahead_ms) = (self.others_ms.len(), ahead_of(own_ms, &self.others_ms));
-        (!is_majority(own_ms, &self.others_ms)).then_some(Doubt::Disagrees { ahead_ms, others })
+        let mut counts = [&self.voters_ms, &self.others_ms].into_iter();
+        let lost_ms = counts.find(|others_ms| !is_majority(own_ms, others_ms))?;
+        Some(Doubt::Disagrees { ahead_ms: ahead_of(own_ms, lost_ms), others: lost_ms.len() })
     }
 
     /// What most clocks show. A clock that has jumped away from the others votes with its old time.
     fn majority_ms(&self) -> Option<i64> {
-        let coordinator_ms = *self.heard_ms.first()?;
-        let votes = self.heard_ms.iter().filter(|time_ms| agree(coordinator_ms, **time_ms)).count();
-        let outvotes = votes >= OUTVOTING_CLOCKS_MIN && 2 * votes > self.heard_ms.len() + 1;
+        let coordinator_ms = *self.voters_ms.first()?;
+        let votes =
+            self.voters_ms.iter().filter(|time_ms| agree(coordinator_ms, **time_ms)).count();
+        let outvotes = votes >= OUTVOTING_CLOCKS_MIN && 2 * votes > self.voters_ms.len() + 1;
         let mut own = self.jump.map(|jump| jump.to_ms).into_iter().chain([self.own_ms]);
-        let confirmed_ms = own.find(|own_ms| is_majority(*own_ms, &self.heard_ms));
+        let confirmed_ms = own.find(|own_ms| is_majority(*own_ms, &self.voters_ms));
         confirmed_ms.or(outvotes.then_some(coordinator_ms))
     }
 
@@ -270,19 +286,19 @@ mod tests {
     fn nothing_is_deleted_before_the_clock_was_compared() {
         let (_, clock) = machine();
         assert!(!clock.is_trusted());
-        clock.compare(&[]);
+        clock.compare(&[], &[]);
         assert!(clock.is_trusted());
     }
 
     #[test]
     fn a_clock_that_is_ahead_for_ten_seconds_deletes_nothing() {
         let (time, clock) = machine();
-        clock.compare(&[NOW_MS, NOW_MS, NOW_MS]);
+        clock.compare(&[NOW_MS, NOW_MS, NOW_MS], &[]);
         assert!(clock.is_trusted());
         time.set_wall_time_ms(NOW_MS + TEN_DAYS_MS);
         assert!(!clock.is_trusted());
         time.advance(10_000);
-        clock.compare(&[NOW_MS + 10_000; 3]);
+        clock.compare(&[NOW_MS + 10_000; 3], &[]);
         assert!(!clock.is_trusted());
         time.set_wall_time_ms(NOW_MS + 10_000);
         assert!(clock.is_trusted());
@@ -292,10 +308,10 @@ mod tests {
     #[test]
     fn on_a_single_machine_a_jump_shows_against_the_monotonic_clock() {
         let (time, clock) = machine();
-        clock.compare(&[NOW_MS]);
+        clock.compare(&[NOW_MS], &[]);
         let ahead_ms = NOW_MS + TEN_DAYS_MS;
         time.set_wall_time_ms(ahead_ms);
-        clock.compare(&[ahead_ms]);
+        clock.compare(&[ahead_ms], &[]);
         assert!(!clock.is_trusted());
         time.advance(CLOCK_JUMP_HOLD_MS - 1);
         assert!(!clock.is_trusted());
@@ -306,7 +322,7 @@ mod tests {
     #[test]
     fn a_wrong_clock_that_is_corrected_is_trusted_at_once() {
         let (time, clock) = machine();
-        clock.compare(&[NOW_MS - TEN_DAYS_MS; 3]);
+        clock.compare(&[NOW_MS - TEN_DAYS_MS; 3], &[]);
         assert!(!clock.is_trusted(), "ahead since the start");
         time.set_wall_time_ms(NOW_MS - TEN_DAYS_MS);
         assert!(clock.is_trusted());
@@ -315,26 +331,26 @@ mod tests {
     #[test]
     fn one_wrong_coordinator_stops_nothing_where_other_brokers_agree() {
         let (_, clock) = machine();
-        clock.compare(&[NOW_MS + TEN_DAYS_MS, NOW_MS + 1_000, NOW_MS - 1_000]);
+        clock.compare(&[NOW_MS + TEN_DAYS_MS, NOW_MS + 1_000, NOW_MS - 1_000], &[]);
         assert!(clock.is_trusted());
         // With two clocks, there is no telling which one is right.
-        clock.compare(&[NOW_MS + TEN_DAYS_MS]);
+        clock.compare(&[NOW_MS + TEN_DAYS_MS], &[]);
         assert!(!clock.is_trusted());
-        clock.compare(&[NOW_MS]);
+        clock.compare(&[NOW_MS], &[]);
         assert!(clock.is_trusted());
     }
 
     #[test]
     fn timestamps_follow_the_other_clocks_from_the_moment_of_a_jump() {
         let (time, clock) = machine();
-        clock.compare(&[NOW_MS + 40]);
+        clock.compare(&[NOW_MS + 40], &[]);
         assert_eq!((clock.corrected_time_ms(), clock.disagreement_ms()), (None, None));
         time.set_wall_time_ms(NOW_MS + TEN_DAYS_MS);
         time.advance(1_000);
         assert_eq!(clock.time_ms(), NOW_MS + 1_000);
-        clock.compare(&[NOW_MS + 1_000]);
+        clock.compare(&[NOW_MS + 1_000], &[]);
         assert_eq!((clock.time_ms(), clock.disagreement_ms()), (NOW_MS + 1_000, Some(TEN_DAYS_MS)));
-        clock.compare(&[NOW_MS + TEN_DAYS_MS]);
+        clock.compare(&[NOW_MS + TEN_DAYS_MS], &[]);
         assert_eq!((clock.corrected_time_ms(), clock.disagreement_ms()), (None, None));
     }
 
@@ -343,28 +359,51 @@ mod tests {
         let (_, clock) = machine();
         let other_ms = NOW_MS + TEN_DAYS_MS;
         for heard in [&[other_ms][..], &[other_ms; 2], &[NOW_MS, other_ms, other_ms, other_ms]] {
-            clock.compare(heard);
+            clock.compare(heard, &[]);
             assert_eq!((clock.time_ms(), clock.disputed_time_ms()), (NOW_MS, Some(other_ms)));
             assert!(!clock.is_trusted());
         }
-        clock.compare(&[other_ms; 3]);
+        clock.compare(&[other_ms; 3], &[]);
         assert_eq!((clock.time_ms(), clock.disputed_time_ms()), (other_ms, Some(NOW_MS)));
     }
 
     #[test]
     fn two_brokers_of_three_that_jump_together_are_both_wrong() {
         let (time, clock) = machine();
-        clock.compare(&[NOW_MS; 3]);
+        clock.compare(&[NOW_MS; 3], &[]);
         time.set_wall_time_ms(NOW_MS + TEN_DAYS_MS);
-        clock.compare(&[NOW_MS, NOW_MS + TEN_DAYS_MS, NOW_MS]);
+        clock.compare(&[NOW_MS, NOW_MS + TEN_DAYS_MS, NOW_MS], &[]);
         assert_eq!(clock.corrected_time_ms(), Some(NOW_MS));
+    }
+
+    #[test]
+    fn the_last_clock_to_jump_forward_waits_like_the_first() {
+        let (time, clock) = machine();
+        let ahead_ms = NOW_MS + TEN_DAYS_MS;
+        clock.compare(&[ahead_ms; 3], &[ahead_ms; 2]);
+        time.set_wall_time_ms(ahead_ms);
+        clock.compare(&[ahead_ms; 3], &[ahead_ms; 2]);
+        assert_eq!((clock.is_trusted(), clock.time_ms()), (false, ahead_ms));
+        time.advance(CLOCK_JUMP_HOLD_MS);
+        assert!(clock.is_trusted());
+    }
+
+    #[test]
+    fn deletion_needs_both_counts() {
+        let (_, clock) = machine();
+        let other_ms = NOW_MS - TEN_DAYS_MS;
+        for (coordinator_ms, brokers_ms) in [(other_ms, NOW_MS), (NOW_MS, other_ms)] {
+            clock.compare(&[coordinator_ms], &[brokers_ms; 2]);
+            assert!(!clock.is_trusted());
+            assert_eq!((clock.time_ms(), clock.disagreement_ms()), (NOW_MS, Some(TEN_DAYS_MS)));
+        }
     }
 
     /// Both clocks run while a machine is suspended.
     #[test]
     fn a_machine_that_was_suspended_goes_on() {
         let (time, clock) = machine();
-        clock.compare(&[NOW_MS; 3]);
+        clock.compare(&[NOW_MS; 3], &[]);
         time.advance(100_000_000);
         assert!(clock.is_trusted());
     }
@@ -372,7 +411,7 @@ mod tests {
     #[test]
     fn a_clock_that_is_adjusted_slowly_is_never_taken_for_one_that_jumped() {
         let (time, clock) = machine();
-        clock.compare(&[]);
+        clock.compare(&[], &[]);
         for step in 1..=100 {
             time.set_wall_time_ms(NOW_MS + step * 60_000);
             assert!(clock.is_trusted());

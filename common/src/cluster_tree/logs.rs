@@ -30,7 +30,7 @@ pub enum LogHistory {
     AheadOfTree,
 }
 
-/// One replica of a partition that has no leader. The log cannot change until there is one.
+/// A replica that has no leader, or none that it reaches. Its log cannot change meanwhile.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReportedLog {
     /// The partition's leader epoch. The report is void in any other.
@@ -49,7 +49,7 @@ pub struct ReportedLog {
 pub struct LogReport {
     /// The registration for which `logs` holds; -1 before the broker has registered.
     pub broker_epoch: BrokerEpoch,
-    /// Its replicas of partitions without a leader, by topic and partition number.
+    /// By topic and partition number.
     pub logs: BTreeMap<TopicId, BTreeMap<i32, ReportedLog>>,
     /// Topics of which it has logs, and which the tree neither contains nor shows as deleted.
     #[serde(default)]

@@ -163,7 +163,7 @@ async fn a_broker_whose_clock_is_behind_dates_a_deletion_by_the_other_clocks() {
     fixture.create(&[]).await;
     let right_ms = wall_time_ms() + 10 * 24 * 3_600_000;
     let clock = Arc::<TrustedClock>::default();
-    clock.compare(&[right_ms; 3]);
+    clock.compare(&[wall_time_ms()], &[right_ms; 2]);
     let behind = admin_with_clock(&fixture.client, &fixture.image, clock);
     behind.remove_topic(fixture.image.load().topic("t").unwrap(), false).await.unwrap();
     assert!(fixture.image.load().trashed_as("t")[0].1.deleted_at_ms >= right_ms);

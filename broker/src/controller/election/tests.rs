@@ -67,7 +67,7 @@ fn impaired_brokers() -> impl Strategy<Value = Vec<Presence>> {
     let reported = (disk, weighted(0.1), condition(), links, weighted(0.2));
     let presence = reported.prop_map(|(disk, awaits_keys, clock, links, is_unreadable)| {
         let impairments = Impairments { clock, links, is_unreadable };
-        Presence { disk, awaits_keys, impairments, ..Presence::default() }
+        Presence { disk, awaits_keys, impairments, vouches_for_log: true, ..Presence::default() }
     });
     collection::vec(presence, 5)
 }

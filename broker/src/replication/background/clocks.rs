@@ -47,7 +47,7 @@ impl ClockComparison {
         let began = Instant::now();
         match join(self.client.compare_clocks(wall_time_ms()), self.ask_brokers()).await {
             _ if began.elapsed() > COMPARISON_MAX => {}
-            (Ok(relayed), asked) => self.clock.compare(&voters(&relayed, &asked)),
+            (Ok(relayed), asked) => self.clock.compare(&relayed, &asked),
             (Err(error), _) => {
                 debug!(%error, "cannot compare this machine's clock with the coordinators'");
             }
@@ -62,25 +62,5 @@ impl ClockComparison {
         others.truncate(ASKED_BROKERS_MAX);
         let answers = join_all(others.iter().map(|id| self.peers.ping(*id, ANSWER_TIMEOUT))).await;
         answers.into_iter().flatten().flatten().collect()
-    }
-}
-
-/// The clocks by which this one is judged. `relayed` has the coordinator's, and then those of the
-/// other brokers that are connected to it, which may be among the `asked` ones.
-fn voters(relayed: &[i64], asked: &[i64]) -> Vec<i64> {
-    let (coordinator, its_brokers) = relayed.split_at(relayed.len().min(1));
-    let brokers = if its_brokers.len() > asked.len() { its_brokers } else { asked };
-    [coordinator, brokers].concat()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::voters;
-
-    #[test]
-    fn the_coordinator_comes_first_and_no_broker_counts_twice() {
-        assert_eq!(voters(&[9], &[]), [9]);
-        assert_eq!(voters(&[9, 2], &[2, 3]), [9, 2, 3]);
-        assert_eq!(voters(&[9, 2, 3, 4], &[2]), [9, 2, 3, 4], "3 and 4 did not answer");
     }
 }

@@ -5,6 +5,7 @@
 //!   log that has come back ([`corrections`]);
 //! - reports the logs of partitions without a leader, so that the most complete one is elected, and
 //!   the topics that the tree has lost;
+//! - reports the logs of eligible replicas that cannot reach their leader, and may take over;
 //! - tells the operator what is wrong with the metadata, and what elections wait for
 //!   ([`warnings`]).
 
@@ -16,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
-use ottla_common::cluster_tree::{LogHistory, LogReport, ReportedLog};
+use ottla_common::cluster_tree::{Condition, LogHistory, LogReport, ReportedLog};
 use ottla_common::coordination::client::{Client, CoordinationClientError};
 use ottla_common::problems::Problems;
 use ottla_common::shutdown::Shutdown;
@@ -206,7 +207,8 @@ impl LogAudit {
         };
         let mut pages: Vec<LogReport> = missing.chunks(ENTRIES_PER_PAGE_MAX).map(page).collect();
         let mut room = 0;
-        for name in self.leaderless.iter().filter(|_| registered_at.is_some()) {
+        let locked_out = self.locked_out(image);
+        for name in self.leaderless.iter().chain(&locked_out).filter(|_| registered_at.is_some()) {
             let Some(topic) = image.topic(&name.topic) else { continue };
             let Some(log) = self.describe(topic, name) else { continue };
             if room == 0 {
@@ -219,6 +221,26 @@ impl LogAudit {
             }
         }
         pages
+    }
+
+    /// The partitions in which this broker is eligible, and cannot reach the leader.
+    fn locked_out(&self, image: &MetadataImage) -> Vec<TopicPartition> {
+        let broker_id = self.inputs.broker_id;
+        let mut found = Vec::new();
+        if !image.log_reports.impairments.contains_key(&broker_id) {
+            return found;
+        }
+        for topic in image.topics.values() {
+            for (number, state) in (0_i32..).zip(&topic.partitions) {
+                let link = |id| image.impairments_of(broker_id, topic.id, number).link_to(id);
+                if state.elr.contains(&broker_id)
+                    && state.leader.map(link) == Some(Condition::Failed)
+                {
+                    found.push(TopicPartition::new(topic.name.clone(), number));
+                }
+            }
+        }
+        found
     }
 
     /// `None` if the log cannot be read, or there is no other to compare it with.

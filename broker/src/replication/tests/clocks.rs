@@ -30,7 +30,7 @@ fn a_leader_that_is_outvoted_uses_the_time_of_the_others() {
     let right_ms = wall_time_ms() + 5 * HOUR_MS;
     assert_eq!(append(right_ms), Err(ErrorCode::InvalidTimestamp));
 
-    partition.replica().clock().compare(&[right_ms; 3]);
+    partition.replica().clock().compare(&[right_ms; 3], &[]);
     assert_eq!([append(right_ms), append(wall_time_ms())], [Ok(-1); 2]);
     assert_eq!(append(right_ms + 2 * HOUR_MS), Err(ErrorCode::InvalidTimestamp));
 

@@ -27,7 +27,11 @@ impl LogManager {
         problems.extend(first_few(logs.online.iter().filter_map(|(name, log)| {
             let file = log.damaged_file()?;
             let file = file.display();
-            Some(format!("{name} has a damaged file, {file}; restart the broker to repair it"))
+            Some(format!(
+                "{name} has a damaged file, {file}; a restart of the broker repairs it from an \
+                 intact replica. If there is none, the restart drops records: first copy the \
+                 partition's folder on all its brokers"
+            ))
         })));
         problems.extend(first_few(logs.online.iter().filter_map(|(name, log)| {
             let lost = log.missing_offsets().into_iter().find(|range| range.first < range.next)?;

@@ -347,6 +347,7 @@ impl ReplicationWorld {
             ..PartitionImage::default()
         };
         self.show_mirror(&mut image);
+        self.show_eligible_logs(&mut image);
         let name: Arc<str> = "t".into();
         let topic = TopicImage {
             name: name.clone(),
