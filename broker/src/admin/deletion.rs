@@ -81,9 +81,7 @@ impl ClusterAdmin {
         is_exact: bool,
     ) -> Vec<Op> {
         let purge = purge || self.trash_retention_ms() == 0;
-        // While clocks disagree, the later time keeps the topic in the trash for long enough.
-        let now_ms = self.time_ms().max(self.clock.disputed_time_ms().unwrap_or(0));
-        let record = record_of(topic, image, now_ms);
+        let record = record_of(topic, image, self.deletion_time_ms(&topic.name, image));
         let mut ops = vec![topic_check(topic)];
         if is_exact && !purge {
             // A restore trusts the ISRs in the record, and continues above its leader epochs.
@@ -113,6 +111,15 @@ impl ClusterAdmin {
             false => warn!(topic = %topic.name, "the topic has too many replicas to be restored"),
         }
         ops
+    }
+
+    /// While it is unknown which clock is right, the later time keeps the topic in the trash for
+    /// long enough. Deletions of one name keep their order, by which a restore finds the last one.
+    fn deletion_time_ms(&self, name: &str, image: &MetadataImage) -> i64 {
+        let later_ms = || self.time_ms().max(self.clock.disputed_time_ms().unwrap_or(0));
+        let now_ms = self.clock.corrected_time_ms().unwrap_or_else(later_ms);
+        let earlier = image.trashed_as(name).into_iter();
+        earlier.map(|(_, record)| record.deleted_at_ms.saturating_add(1)).fold(now_ms, i64::max)
     }
 
     /// Removes a deleted topic from the trash of all brokers. Succeeds if it is not there.

@@ -23,8 +23,8 @@ pub struct Presence {
     pub awaits_keys: bool,
     pub disk: DiskCondition,
     pub impairments: Impairments,
-    /// It has reported its log, and cannot have lost records unnoticed: since it was last in sync,
-    /// it has kept running or was stopped cleanly.
+    /// It has reported its log, and has kept running since it was last in sync. After a restart
+    /// the log may be an older copy, which a clean stop since then does not rule out.
     pub vouches_for_log: bool,
 }
 
@@ -38,10 +38,9 @@ impl Presence {
             awaits_keys: broker.awaits_keys,
             disk: image.disk_of(id, topic, partition),
             impairments: image.impairments_of(id, topic, partition),
-            vouches_for_log: image.reported_log(id, topic, partition).is_some_and(|log| {
-                matches!(log.history, LogHistory::Running | LogHistory::Closed)
-                    && log.lost_from.is_none()
-            }),
+            vouches_for_log: image
+                .reported_log(id, topic, partition)
+                .is_some_and(|log| log.history == LogHistory::Running && log.lost_from.is_none()),
         })
     }
 }

@@ -158,14 +158,23 @@ async fn a_new_topic_does_not_inherit_the_configuration_of_a_deleted_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_broker_whose_clock_is_behind_dates_a_deletion_by_the_other_clocks() {
+async fn wrong_clocks_neither_shorten_the_time_in_the_trash_nor_reorder_deletions() {
+    const DAY_MS: i64 = 24 * 3_600_000;
     let fixture = Fixture::start().await;
-    fixture.create(&[]).await;
-    let right_ms = wall_time_ms() + 10 * 24 * 3_600_000;
-    let clock = Arc::<TrustedClock>::default();
-    clock.compare(&[wall_time_ms()], &[right_ms; 2]);
-    let behind = admin_with_clock(&fixture.client, &fixture.image, clock);
-    behind.remove_topic(fixture.image.load().topic("t").unwrap(), false).await.unwrap();
-    assert!(fixture.image.load().trashed_as("t")[0].1.deleted_at_ms >= right_ms);
+    let now_ms = wall_time_ms();
+    let deleted_at_ms = async |coordinator_ms, brokers_ms| {
+        fixture.create(&[]).await;
+        let topic = fixture.image.load().topic("t").unwrap().clone();
+        let clock = Arc::<TrustedClock>::default();
+        clock.compare(&[coordinator_ms], &[brokers_ms; 2]);
+        let admin = admin_with_clock(&fixture.client, &fixture.image, clock);
+        admin.remove_topic(&topic, false).await.unwrap();
+        fixture.image.load().trash[&topic.id].value.deleted_at_ms
+    };
+    let outvoted_ms = deleted_at_ms(now_ms - 2 * DAY_MS, now_ms - 2 * DAY_MS).await;
+    assert!(outvoted_ms < now_ms - DAY_MS, "its own clock is known to be ahead");
+    let disputed_ms = deleted_at_ms(now_ms, now_ms + 2 * DAY_MS).await;
+    assert!(disputed_ms > now_ms + DAY_MS, "its own clock may be behind");
+    assert!(deleted_at_ms(now_ms, now_ms).await > disputed_ms);
     fixture.stop().await;
 }
