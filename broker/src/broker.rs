@@ -54,6 +54,7 @@ use crate::handlers::shared::context::Parts;
 use crate::monitoring::{self, BrokerPages, CoordinatorSurvey};
 use crate::replication::background::directories::DirectoryRecord;
 use crate::replication::background::housekeeping;
+use crate::replication::background::repairs::await_copies;
 use crate::replication::background::resignation::KeptLogs;
 use crate::schemas::http::RegistryPort;
 use crate::tiering;
@@ -178,6 +179,7 @@ impl Broker {
             logs::open_logs(&cluster.stored_config, cluster.cluster_id, disks, panics).await?;
         coordination::end_previous_registration(&config, &coordinator).await?;
         ensemble_members::follow(&config, &logs, &client, &background);
+        coordinator.until_answered(async || await_copies(&logs, &client).await).await?;
         // The next phase creates an empty log for each replica that has none.
         let kept = KeptLogs::of(&logs);
         commit_driver::start(logs.flusher(), &background);

@@ -50,6 +50,8 @@ pub struct Metrics {
     pub expired_logins: Counter,
     /// Batches that failed schema validation, whether they were refused or only logged.
     pub failed_schema_validations: Counter,
+    pub scrubbed_bytes: Counter,
+    pub repaired_ranges: Counter,
     /// Replicas removed from the ISRs of local leaders because they lagged.
     pub isr_shrinks: Counter,
     /// Replicas added to the ISRs of local leaders.
@@ -128,6 +130,8 @@ impl Default for Metrics {
             logins: Counter::default(),
             expired_logins: Counter::default(),
             failed_schema_validations: Counter::default(),
+            scrubbed_bytes: Counter::default(),
+            repaired_ranges: Counter::default(),
             isr_shrinks: Counter::default(),
             isr_expands: Counter::default(),
             leader_elections: Counter::default(),

@@ -282,6 +282,10 @@ impl Figures {
                 ("failed_schema_validations", "Batches that do not fit their topic's schemas", {
                     metrics.failed_schema_validations.get()
                 }),
+                ("scrubbed_bytes", "Bytes that scrubs have read", metrics.scrubbed_bytes.get()),
+                ("repaired_ranges", "Damaged parts of logs that were repaired", {
+                    metrics.repaired_ranges.get()
+                }),
                 ("isr_shrinks", "Replicas that left the ISRs of local leaders", {
                     metrics.isr_shrinks.get()
                 }),

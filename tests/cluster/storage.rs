@@ -3,5 +3,6 @@
 mod log_dirs;
 mod open_files;
 mod released_data;
+mod scrub;
 mod trash;
 mod unusable;

@@ -35,7 +35,9 @@ use crate::replication::background::disk_watch::DiskWatch;
 use crate::replication::background::impairment_watch::ImpairmentWatch;
 use crate::replication::background::isr_changes::IsrKeeper;
 use crate::replication::background::log_audit::{AuditInputs, LogAudit};
+use crate::replication::background::repairs::Repairs;
 use crate::replication::background::resignation::{KeptLogs, Resignation};
+use crate::replication::background::scrub::Scrubber;
 
 /// How long a start waits for the comparison of logs, which normally takes a few round trips.
 const COMPARISON_TIMEOUT: Duration = Duration::from_secs(2);
@@ -175,6 +177,25 @@ pub(crate) fn take_up_duties(
         found: parts.impairments.clone(),
     };
     background.spawn(impairment_watch.run(background.clone()));
+    let repairs = Repairs {
+        peers: parts.peers.for_purpose(Purpose::Repairs),
+        image: parts.image.clone(),
+        replicas: parts.replicas.clone(),
+        metrics: parts.metrics.clone(),
+        shutdown: background.clone(),
+    };
+    background.spawn(Arc::new(repairs).run());
+    let scrubber = Scrubber {
+        logs: parts.replicas.logs().clone(),
+        requested: parts.scrubs.clone(),
+        dynamic: parts.dynamic.clone(),
+        image: parts.image.clone(),
+        metrics: parts.metrics.clone(),
+        problems: parts.problems.clone(),
+        shutdown: background.clone(),
+        next_reads: Default::default(),
+    };
+    Arc::new(scrubber).start();
     let clocks = ClockComparison {
         client: client.clone(),
         peers: parts.peers.for_purpose(Purpose::Pings),

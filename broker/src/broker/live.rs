@@ -158,6 +158,7 @@ impl LiveConfig {
         let effective = self.dynamic.at(image);
         let config = &effective.config;
         self.cordon(config, image);
+        self.replicas.logs().set_verify_cold_reads(config.logs.log_verify_cold_reads);
         if !delta.broker_configs {
             return;
         }

@@ -3,6 +3,7 @@
 
 mod bucket;
 mod catch_up;
+mod copy;
 mod history;
 mod mirror;
 mod mirror_peer;
@@ -10,6 +11,7 @@ mod ping;
 mod purge;
 mod registry_log;
 mod roles;
+mod scrub;
 mod traffic;
 mod trash;
 
@@ -29,6 +31,8 @@ pub(super) fn describe_cluster(context: Context, request: DescribeClusterRequest
         Some(OwnRequest::RegistryLog) => registry_log::handle(context, &request),
         Some(OwnRequest::CatchUp) => catch_up::handle(context, request),
         Some(OwnRequest::Ping) => ping::handle(&context),
+        Some(OwnRequest::Copy) => copy::handle(context, &request),
+        Some(OwnRequest::Scrub) => scrub::handle(&context, &request),
         Some(OwnRequest::History) => history::handle(context, request),
         Some(OwnRequest::Traffic) => traffic::handle(&context, &request),
         Some(OwnRequest::Bucket) => bucket::handle(&context, &request),

@@ -379,7 +379,7 @@ impl<M: StateMachine> Runtime<M> {
 
 fn note_failure(partition: &Partition, error: &LoadError) {
     if let LoadError::Batch { offset, .. } = error {
-        partition.log().note_damage_at(*offset);
+        partition.log().suspect_damage_at(*offset);
     }
     partition.replica().set_load_failure(Some(error.to_string()));
 }

@@ -6,6 +6,7 @@
 //! - [`disk_watch`] reports disks that hang or are full to the controller, and
 //!   [`impairment_watch`] what else makes this broker a poor leader. Both use `reports`.
 //! - [`clocks`] compares this machine's clock with the others.
+//! - [`scrub`] looks for damage in the logs, and [`repairs`] replaces it from other replicas.
 //! - [`log_audit`] compares the logs with the tree.
 //! - [`housekeeping`] runs the periodic work on the logs.
 
@@ -16,5 +17,7 @@ pub(crate) mod housekeeping;
 pub(crate) mod impairment_watch;
 pub(crate) mod isr_changes;
 pub(crate) mod log_audit;
+pub(crate) mod repairs;
 mod reports;
 pub mod resignation;
+pub(crate) mod scrub;

@@ -18,12 +18,14 @@
 //! - 10005, in each partition. In the request: the stream's ID (`u64`), and a byte that is 1 if the
 //!   follower throttles it. In the response: that ID, and the offsets (`i64`) at which the
 //!   follower's log must end before and after the records.
+//! - 10006, in a partition of the request, empty: the last records from this offset seemed damaged.
+//!   The leader verifies them before it sends them again.
 
 use bytes::{Buf as _, Bytes};
 use ottla_common::types::BrokerId;
 use ottla_protocol::additions::{
-    ANSWERED_AT_TAG, CLEANED_OFFSET_TAG, FLUSHED_OFFSET_TAG, LOCAL_START_TAG, PIPELINE_TAG,
-    STREAM_TAG, SUCCESSORS_TAG, array_of, data_of, tagged_field,
+    ANSWERED_AT_TAG, CLEANED_OFFSET_TAG, DAMAGE_TAG, FLUSHED_OFFSET_TAG, LOCAL_START_TAG,
+    PIPELINE_TAG, STREAM_TAG, SUCCESSORS_TAG, array_of, data_of, tagged_field,
 };
 use ottla_protocol::messages::fetch::request::{FetchPartition, ForgottenTopic};
 use ottla_protocol::messages::fetch::{FetchRequest, FetchResponse};
@@ -93,6 +95,15 @@ pub(crate) fn add_stream(partition: &mut FetchPartition, stream: Stream) {
 pub(crate) fn stream(partition: &FetchPartition) -> Option<Stream> {
     let mut data: &[u8] = data_of(&partition.unknown_tagged_fields, STREAM_TAG)?;
     Some(Stream { id: data.try_get_u64().ok()?, is_throttled: data.try_get_u8().ok()? == 1 })
+}
+
+/// Adds the field after those that a partition has.
+pub(crate) fn add_damage(partition: &mut FetchPartition) {
+    partition.unknown_tagged_fields.push(tagged_field(DAMAGE_TAG, &[]));
+}
+
+pub(crate) fn has_met_damage(partition: &FetchPartition) -> bool {
+    data_of(&partition.unknown_tagged_fields, DAMAGE_TAG).is_some()
 }
 
 pub(crate) fn add_continuation(fields: &mut Vec<UnknownTaggedField>, named: Continuation) {

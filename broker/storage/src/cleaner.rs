@@ -38,7 +38,7 @@
 //! pass took, so that others get their turn. A log with an unreadable batch is skipped until the
 //! broker restarts, which is logged once.
 
-mod batch_writer;
+pub(crate) mod batch_writer;
 pub(crate) mod filter;
 pub(crate) mod key_map;
 pub mod pace;

@@ -4,6 +4,7 @@
 pub mod activity;
 pub(crate) mod background;
 pub mod client_delay;
+pub mod device;
 pub mod discard;
 pub(crate) mod disk_space;
 pub mod files;

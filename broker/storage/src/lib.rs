@@ -15,6 +15,7 @@
 //! | `replication-offset-checkpoint` | high watermarks | [`dir_checkpoints`] |
 //! | `log-start-offset-checkpoint` | log starts inside a segment | [`dir_checkpoints`] |
 //! | `cleaner-offset-checkpoint` | how far logs are compacted | [`dir_checkpoints`] |
+//! | `scrub-offset-checkpoint` | where the scrub continues | [`scrub`] |
 //! | `segment-inventory` | all logs' files at the last checkpoint or compaction | `inventory` |
 //! | `directory-generation` | tells the directory from an older copy | [`generation`] |
 //! | `journal.a`, `journal.b` | recent batches of all logs; none after a clean stop | `journal` |
@@ -44,6 +45,7 @@
 //! | `leader-epoch-checkpoint` | where each leader epoch begins | [`leader_epochs`] |
 //! | `partition.metadata` | the topic ID | [`checkpoints`] |
 //! | `missing-offsets` | records that the log has lost, or may have | [`checkpoints`] |
+//! | `damaged-offsets` | those of them that await a repair | `log::losses` |
 //! | `evicted` | earlier records are in the bucket, not deleted | [`log::tier`] |
 //! | `*.deleted`, `*.cleaned`, `*.swap`, `*.tmp` | temporary; see | [`temporary_files`] |
 //!
@@ -73,13 +75,16 @@
 //! never assigns an offset twice: an empty batch takes the place of missing records, and
 //! `missing-offsets` names them until they were fetched from another replica.
 //!
+//! While a log is open, [`scrub`] and verified reads find damage, and [`repair`] replaces it by
+//! another replica's batches.
+//!
 //! Whatever makes records disappear goes through [`disk::discard`].
 //!
 //! # Modules
 //!
 //! From the bottom up: `disk` (the only access to the disk, and the one place that discards
 //! records), `formats`, `segment`, `journal`, `dir` (a log directory), `log` (one partition; it
-//! lists its parts), `recovery`, `cleaner`, `flush`, `log_manager`.
+//! lists its parts), `recovery`, `cleaner`, `scrub`, `repair`, `flush`, `log_manager`.
 #![deny(clippy::indexing_slicing, clippy::cast_possible_truncation, clippy::cast_sign_loss)]
 
 pub mod cleaner;
@@ -96,6 +101,8 @@ pub mod log_manager;
 mod log_manager_config;
 pub mod offsets;
 mod recovery;
+pub mod repair;
+pub mod scrub;
 pub mod segment;
 pub mod trusted_clock;
 

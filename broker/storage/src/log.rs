@@ -20,7 +20,7 @@
 
 pub(crate) mod append_validation;
 pub(crate) mod cleaning_state;
-mod damage;
+pub mod damage;
 pub(crate) mod deleted_files;
 pub(crate) mod flush_request;
 pub(crate) mod folder;
@@ -28,6 +28,7 @@ pub(crate) mod inventory_entry;
 pub(crate) mod journal_guard;
 pub mod key_lookup;
 pub(crate) mod leader_epoch_cache;
+pub(crate) mod losses;
 pub mod producers;
 pub mod reader;
 pub(crate) mod segments;
@@ -37,6 +38,7 @@ pub mod tier;
 pub(crate) mod writer;
 mod written_start;
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -54,7 +56,6 @@ use super::segment::Segment;
 use crate::dir::log_dirs::LogDir;
 use crate::disk::files::Syncing;
 use crate::disk::page_cache;
-use crate::formats::checkpoints::OffsetRange;
 use crate::formats::leader_epochs::{EpochEnd, LeaderEpochs};
 use crate::segment::timestamps::{TimestampSearch, TimestampedOffset};
 pub use append_validation::AppendOrigin;
@@ -62,6 +63,7 @@ use append_validation::validate_for_leader;
 use cleaning_state::CleaningState;
 use folder::LogFolder;
 use leader_epoch_cache::LeaderEpochCache;
+use losses::Losses;
 pub use producers::ProducerDescription;
 use producers::verification::{FirstWrite, PlannedWrite};
 use producers::{ProducerStateManager, UnstableTransactions};
@@ -83,8 +85,7 @@ pub(super) struct LoadedLog {
     /// The epochs differ from those in their file.
     pub epochs_are_dirty: bool,
     pub offsets: LogOffsets,
-    /// Records that the log has lost.
-    pub missing: Vec<OffsetRange>,
+    pub losses: Losses,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -114,8 +115,9 @@ pub struct Log {
     is_follower: AtomicBool,
     /// See [`Log::is_evicted`].
     is_evicted: AtomicBool,
-    /// Records that recovery found to be lost, in order. Empty batches stand in for them.
-    missing: Mutex<Vec<OffsetRange>>,
+    losses: Losses,
+    /// Why the last repair has left damage, by its first offset.
+    obstacles: Mutex<BTreeMap<i64, damage::Obstacle>>,
 }
 
 type Found = Result<Option<TimestampedOffset>, StorageError>;
@@ -155,7 +157,8 @@ impl Log {
             written_start: WrittenStart::default(),
             is_follower: AtomicBool::new(false),
             is_evicted,
-            missing: Mutex::new(loaded.missing),
+            losses: loaded.losses,
+            obstacles: Mutex::default(),
         }
     }
 
@@ -294,6 +297,7 @@ impl Log {
     /// If the offset is not in the log, or the disk fails.
     pub fn read_committed(&self, request: LogReadRequest) -> Result<CommittedRead, LogReadError> {
         let log_start_offset = self.check_readable(request.offset)?;
+        self.check_transactions_known()?;
         let segments = self.segments.load();
         let read = self.read_from(&segments, log_start_offset, request)?;
         let mut aborted = Vec::new();
@@ -338,7 +342,9 @@ impl Log {
         log_start_offset: i64,
         request: LogReadRequest,
     ) -> Result<LogRead, LogReadError> {
-        let read = reader::read(segments, log_start_offset, request);
+        let upper_bound = request.upper_bound.min(self.repaired_until(request.offset)?);
+        let request = LogReadRequest { upper_bound, ..request };
+        let read = reader::read(segments, &|| self.certain_epochs(), log_start_offset, request);
         read.map_err(|error| LogReadError::Storage(self.folder.read_failed(error)))
     }
 
@@ -612,6 +618,12 @@ impl Log {
         self.offsets.note_cleaned(cleaned, truncations);
     }
 
+    /// A repair brings back records from `offset` on that compaction may have removed.
+    pub(crate) fn lower_cleaned(&self, offset: i64) {
+        let offsets = self.offsets();
+        self.note_cleaned(offsets.cleaned.min(offset), offsets.truncations);
+    }
+
     /// The log may lack tombstones or markers before `offset`, or is about to remove some.
     pub fn note_expired(&self, offset: i64) {
         self.offsets.note_expired(offset);
@@ -631,31 +643,6 @@ impl Log {
     pub(crate) fn remove_deleted_files(&self, now_ms: i64) {
         let delay_ms = self.config().file_delete_delay_ms;
         self.segments.deleted().remove_due(self.folder.file_system(), now_ms, delay_ms);
-    }
-
-    /// Records that the log has lost, in order. Empty batches replace them. An empty range says
-    /// that the log may have lost its end.
-    pub fn missing_offsets(&self) -> Vec<OffsetRange> {
-        self.missing.lock().clone()
-    }
-
-    /// Whether the log has lost all records that it once had, and has no new ones.
-    pub fn has_lost_all(&self) -> bool {
-        let (missing, offsets) = (self.missing.lock(), self.offsets());
-        let mut lost = missing.iter().filter(|range| range.first < range.next);
-        lost.any(|range| range.first <= offsets.start && range.next >= offsets.end)
-    }
-
-    /// Truncates a log that lacks records, so that they are fetched from the leader again. The
-    /// records after them go to the trash.
-    ///
-    /// # Errors
-    /// If the disk fails; the directory is offline then.
-    pub fn refetch_missing(&self) -> Result<(), StorageError> {
-        let mut writer = self.writer()?;
-        writer.refetch_missing(&self.missing_offsets(), &self.config())?;
-        self.missing.lock().clear();
-        Ok(())
     }
 
     /// Calls `listener` whenever [`LogOffsets::flushed`] has advanced, until the log is closed. The

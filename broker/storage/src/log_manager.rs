@@ -17,7 +17,7 @@ mod problems;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use loading::LoadedDir;
 use online_logs::OnlineLogs;
@@ -83,6 +83,7 @@ pub struct LogManager {
     /// Periodic work that failed the last time.
     background: Problems,
     producer_id_expiration_ms: AtomicI64,
+    verifies_cold_reads: AtomicBool,
     listener: RwLock<Option<FailureListener>>,
     #[cfg(test)]
     was_clean_start: bool,
@@ -139,6 +140,7 @@ impl LogManager {
             cleaner: Mutex::new(None),
             background: Problems::default(),
             producer_id_expiration_ms,
+            verifies_cold_reads: AtomicBool::new(false),
             listener: RwLock::new(None),
             #[cfg(test)]
             was_clean_start,
@@ -210,6 +212,15 @@ impl LogManager {
     /// Sets how long a log remembers a producer that writes nothing.
     pub fn set_producer_id_expiration_ms(&self, expiration_ms: i64) {
         self.producer_id_expiration_ms.store(expiration_ms, Ordering::Relaxed);
+    }
+
+    /// Sets `log.verify.cold.reads`.
+    pub fn set_verify_cold_reads(&self, verifies: bool) {
+        self.verifies_cold_reads.store(verifies, Ordering::Relaxed);
+    }
+
+    pub fn verifies_cold_reads(&self) -> bool {
+        self.verifies_cold_reads.load(Ordering::Relaxed)
     }
 
     /// Whether the last run closed every directory cleanly.

@@ -12,7 +12,7 @@ mod indexes;
 mod invalid_bytes;
 mod unchecked;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -33,15 +33,16 @@ use crate::disk::discard::{Discard, Reason};
 use crate::disk::files::{FileSystem, Syncing};
 use crate::disk::trash::Trash;
 use crate::formats::checkpoints::{
-    Content, MISSING_OFFSETS_FILE, OffsetRange, PARTITION_METADATA_FILE, read_epochs,
-    read_missing_offsets, read_topic_id, write_missing_offsets, write_topic_id,
+    Content, DAMAGED_OFFSETS_FILE, MISSING_OFFSETS_FILE, OffsetRange, PARTITION_METADATA_FILE,
+    read_epochs, read_ranges, read_topic_id, write_ranges, write_topic_id,
 };
 use crate::formats::leader_epochs::LeaderEpochs;
 use crate::log::folder::LogFolder;
+use crate::log::losses::Losses;
 use crate::log::producers::{ProducerState, ProducerStateManager, SnapshotFiles};
 use crate::log::temporary_files;
 use crate::log::temporary_files::FolderContents;
-use crate::segment::batch_scan::{BatchScan, SEQUENTIAL_PIECE_BYTES};
+use crate::segment::batch_scan::{BatchScan, SEQUENTIAL_PIECE_BYTES, ScannedBatch};
 
 /// Opens or creates the log of a partition.
 ///
@@ -93,6 +94,8 @@ pub(super) fn open_in(
             expected: expected.as_ref(),
             stored_id: &stored_id,
             missing: RefCell::default(),
+            repairable: RefCell::default(),
+            epochs_checked_until: Cell::new(0),
         };
         recovery.run(is_new)
     };
@@ -134,11 +137,16 @@ struct Recovery<'a> {
     stored_id: &'a Content<TopicId>,
     /// Records that the log has lost.
     missing: RefCell<Vec<OffsetRange>>,
+    /// Those of them that another replica can supply without a truncation.
+    repairable: RefCell<Vec<OffsetRange>>,
+    /// The inventory confirms the stored epochs up to here.
+    epochs_checked_until: Cell<i64>,
 }
 
 impl Recovery<'_> {
     fn run(&self, is_new: bool) -> Result<Recovered, StorageError> {
-        self.missing.replace(self.known_missing()?);
+        self.missing.replace(self.known_ranges(MISSING_OFFSETS_FILE)?);
+        self.repairable.replace(self.known_ranges(DAMAGED_OFFSETS_FILE)?);
         let discard = |reason| self.discard(reason);
         let contents = temporary_files::resolve(&self.file_system, self.folder, &discard)?;
         let mut segments = self.open_segments(&contents)?;
@@ -179,7 +187,7 @@ impl Recovery<'_> {
             epochs,
             epochs_are_dirty,
             offsets,
-            missing: self.forget_outdated_missing(start, end)?,
+            losses: Losses::new(self.forget_outdated_missing(start, end)?, self.repairable.take()),
         };
         Ok(Recovered { topic_id: self.load_topic_id(start == end)?, has_new_files, log })
     }
@@ -244,13 +252,13 @@ impl Recovery<'_> {
     }
 
     /// What earlier starts found to be missing.
-    fn known_missing(&self) -> Result<Vec<OffsetRange>, StorageError> {
-        match read_missing_offsets(&self.file_system, self.folder)? {
+    fn known_ranges(&self, name: &str) -> Result<Vec<OffsetRange>, StorageError> {
+        match read_ranges(&self.file_system, self.folder, name)? {
             Content::Missing => Ok(Vec::new()),
             Content::Found(missing) => Ok(missing),
             Content::Damaged(what) => {
                 // Without this file, the gaps would pass for complete data.
-                let path = self.folder.join(MISSING_OFFSETS_FILE);
+                let path = self.folder.join(name);
                 Err(StorageError::Corrupt { path, what })
             }
         }
@@ -268,7 +276,7 @@ impl Recovery<'_> {
         // A range that ends right at the start stays: it marks a log that has lost all its records.
         missing.retain(|range| range.next >= if range.first < range.next { start } else { end });
         if missing.len() < count {
-            write_missing_offsets(&self.file_system, self.folder, &missing)?;
+            write_ranges(&self.file_system, self.folder, MISSING_OFFSETS_FILE, &missing)?;
         }
         Ok(missing)
     }
@@ -328,7 +336,10 @@ impl Recovery<'_> {
             Content::Found(epochs) => {
                 match self.expected.and_then(|it| it.vouches_until(&epochs)) {
                     Some(right_until) => (epochs, right_until),
-                    None => return Ok(StoredEpochs { epochs, are_rebuilt: false }),
+                    None => {
+                        self.epochs_checked_until.set(self.expected.map_or(0, Expected::end));
+                        return Ok(StoredEpochs { epochs, are_rebuilt: false });
+                    }
                 }
             }
             Content::Missing if self.is_empty(segments)? => return Ok(StoredEpochs::default()),
@@ -342,6 +353,7 @@ impl Recovery<'_> {
                 (LeaderEpochs::default(), 0)
             }
         };
+        self.epochs_checked_until.set(right_until);
         epochs.truncate_from_end(right_until);
         let in_file = epochs.clone();
         for (number, segment) in segments.iter().enumerate() {
@@ -355,10 +367,27 @@ impl Recovery<'_> {
             let mut scan = BatchScan::new(segment.file(), 0, length, SEQUENTIAL_PIECE_BYTES);
             // Invalid batches are handled later.
             while let Ok(Some(batch)) = scan.next_batch() {
-                note_epoch(&mut epochs, &batch.header);
+                self.note_epoch(&mut epochs, segment, &batch);
             }
         }
         Ok(StoredEpochs { are_rebuilt: in_file != epochs, epochs })
+    }
+
+    /// No CRC covers a batch's epoch. One that damage has raised would hide all later epochs, so it
+    /// does not count against the checked file, nor if the next batch has a lower one.
+    fn note_epoch(&self, epochs: &mut LeaderEpochs, segment: &Segment, batch: &ScannedBatch) {
+        let BatchHeader { partition_leader_epoch: leader_epoch, base_offset, .. } = batch.header;
+        let latest = epochs.latest().map_or(-1, |latest| latest.leader_epoch);
+        if leader_epoch <= latest || base_offset < self.epochs_checked_until.get() {
+            return;
+        }
+        let mut scan = BatchScan::new(segment.file(), batch.end(), u64::MAX, 0);
+        let mut next_epoch = || Some(scan.next_batch().ok()??.header.partition_leader_epoch);
+        let is_lower = |epoch| (latest.max(0)..leader_epoch).contains(&epoch);
+        // If the one after it agrees with this batch, the next one is the damaged one.
+        if !next_epoch().is_some_and(is_lower) || next_epoch() == Some(leader_epoch) {
+            epochs.assign(leader_epoch, base_offset);
+        }
     }
 }
 
@@ -373,11 +402,4 @@ struct StoredEpochs {
 /// the next start rebuilds the files.
 fn unless_full(written: Result<(), StorageError>) -> Result<(), StorageError> {
     written.or_else(|error| if error.is_disk_full() { Ok(()) } else { Err(error) })
-}
-
-fn note_epoch(epochs: &mut LeaderEpochs, header: &BatchHeader) {
-    let leader_epoch = header.partition_leader_epoch;
-    if epochs.latest().is_none_or(|latest| leader_epoch > latest.leader_epoch) {
-        epochs.assign(leader_epoch, header.base_offset);
-    }
 }

@@ -6,7 +6,9 @@
 
 pub mod aborted_index;
 pub(crate) mod batch_scan;
+pub(crate) mod damage;
 mod fingerprint;
+pub(crate) mod index_check;
 pub(crate) mod index_file;
 pub(crate) mod key_index;
 pub(crate) mod known_batches;
@@ -14,6 +16,7 @@ pub(crate) mod offset_index;
 pub(crate) mod state;
 pub(crate) mod time_index;
 pub mod timestamps;
+pub(crate) mod verification;
 pub(crate) mod whole_batches;
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -22,7 +25,8 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use aborted_index::{AbortedEntry, AbortedIndex};
-use batch_scan::{BatchScan, LOOKUP_PIECE_BYTES, ScanError, ScannedBatch};
+use batch_scan::{BatchScan, LOOKUP_PIECE_BYTES, SEQUENTIAL_PIECE_BYTES, ScanError, ScannedBatch};
+use damage::{DamageState, Extent};
 use key_index::KeyIndexState;
 use known_batches::KnownBatches;
 use offset_index::OffsetIndex;
@@ -85,8 +89,7 @@ pub struct Segment {
     indexes_synced: AtomicBool,
     /// Kept while the segment is closed. Locked after `state`.
     fingerprint: Mutex<Option<u32>>,
-    /// One more than the version in which a read has met damage; 0 if none has.
-    damaged_version: AtomicU64,
+    damage: DamageState,
     key_index: KeyIndexState,
     /// The newest lap of the journal with batches of this segment; 0 if there is none.
     last_lap: AtomicU64,
@@ -123,7 +126,7 @@ impl Segment {
             known: Mutex::default(),
             indexes_synced: AtomicBool::new(false),
             fingerprint: Mutex::default(),
-            damaged_version: AtomicU64::new(0),
+            damage: DamageState::default(),
             key_index: KeyIndexState::default(),
             last_lap: AtomicU64::new(0),
         })
@@ -180,22 +183,11 @@ impl Segment {
         self.state.write().load()
     }
 
-    /// Remembers that a read, which began in this [`Segment::version`], has met damage. If a
-    /// truncation came between, the read has seen that instead.
-    pub(crate) fn note_damage(&self, version: u64) {
-        self.damaged_version.fetch_max(version + 1, Ordering::Relaxed);
-    }
-
-    pub(crate) fn is_damaged(&self) -> bool {
-        let damaged = self.damaged_version.load(Ordering::Relaxed);
-        damaged > 0 && damaged == self.version() + 1
-    }
-
     /// A checksum of the files. `None`, so that the next start checks the segment, if it is active
     /// or damaged, or they cannot be read.
     pub(crate) fn fingerprint(&self) -> Option<u32> {
         let state = self.state.read();
-        if state.is_loaded() || self.is_damaged() {
+        if state.is_loaded() || self.is_damaged() || self.is_suspect() {
             return None;
         }
         let mut known = self.fingerprint.lock();
@@ -322,8 +314,57 @@ impl Segment {
         self.state.write().aborted.append(&self.file_system, entry)
     }
 
-    /// The first batch whose last offset is at least `offset`.
+    /// Writes intact batches over as many damaged bytes. A crash meanwhile leaves them damaged.
+    pub(crate) fn overwrite(&self, position: u64, batches: &[u8]) -> io::Result<()> {
+        let modified_ms = self.file_system.modified_ms(self.file.path())?;
+        self.file.write_all_at(batches, position)?;
+        self.file.sync_data()?;
+        // Retention uses the file's time where records have no timestamps.
+        let _ = self.file_system.set_modified_ms(self.file.path(), modified_ms);
+        self.known.lock().clear();
+        *self.fingerprint.lock() = None;
+        self.remove_key_index();
+        Ok(())
+    }
+
+    /// All of the segment at this moment.
+    pub(crate) fn extent(&self) -> Extent {
+        let state = self.state.read();
+        Extent { positions: 0..state.size, offsets: self.base_offset..state.end_offset }
+    }
+
+    /// Reads the batches from a position on, and checks the order of their offsets.
+    pub(crate) fn scan_from(&self, position: u64) -> BatchScan<'_> {
+        let Extent { positions, offsets } = self.extent();
+        BatchScan::new(&self.file, position, positions.end, SEQUENTIAL_PIECE_BYTES)
+            .in_order(offsets)
+    }
+
+    /// Checks that the offset, which no batch has, lies in a gap that compaction has left. A batch
+    /// with a damaged offset leaves one too, but is out of order with its neighbours.
+    pub(crate) fn check_gap(&self, offset: i64) -> Result<(), ScanError> {
+        let (whole, intact) = (self.extent(), self.intact_around(offset)?);
+        if offset >= whole.offsets.end {
+            return Ok(());
+        }
+        let entry = self.state.read().offset_index.lookup(offset - 1)?;
+        let from = u64::from(entry.position).max(intact.positions.start);
+        let end = whole.positions.end.min(intact.positions.end);
+        let scan = BatchScan::new(&self.file, from, end, LOOKUP_PIECE_BYTES);
+        let mut scan = scan.in_order(whole.offsets);
+        while scan.next_batch()?.is_some_and(|batch| batch.header.base_offset <= offset) {}
+        scan.next_batch().map(drop)
+    }
+
+    /// Whether the read that begins with this batch has to be verified.
+    pub(crate) fn note_read(&self, first: &ScannedBatch) -> bool {
+        self.is_distrusted(first.position) || self.known.lock().note_read(first)
+    }
+
+    /// The first batch whose last offset is at least `offset`. Fails if that is known to be
+    /// damaged.
     pub(crate) fn find_batch(&self, offset: i64) -> Result<Option<ScannedBatch>, ScanError> {
+        let intact = self.intact_around(offset)?;
         let (start, size) = {
             let state = self.state.read();
             if offset >= state.end_offset {
@@ -334,17 +375,18 @@ impl Segment {
             }
             (state.offset_index.lookup(offset)?, state.size)
         };
-        let scan_from = |position| BatchScan::new(&self.file, position, size, LOOKUP_PIECE_BYTES);
-        let mut scan = scan_from(u64::from(start.position));
+        let (lowest, end) = (intact.positions.start, size.min(intact.positions.end));
+        let scan_from = |position| BatchScan::new(&self.file, position, end, LOOKUP_PIECE_BYTES);
+        let mut scan = scan_from(u64::from(start.position).max(lowest));
         let mut next = scan.next_batch();
         let is_misled = match &next {
             Ok(Some(batch)) => batch.header.base_offset > start.offset,
             Ok(None) | Err(ScanError::Invalid { .. }) => true,
             Err(ScanError::Io(_)) => false,
         };
-        if is_misled && start.position > 0 {
+        if is_misled && u64::from(start.position) > lowest {
             // A damaged entry of the index must not make a reader skip records.
-            scan = scan_from(0);
+            scan = scan_from(lowest);
             next = scan.next_batch();
         }
         while let Some(batch) = next? {
@@ -353,10 +395,13 @@ impl Segment {
             }
             next = scan.next_batch();
         }
+        if end < size {
+            return self.intact_around(intact.offsets.end).map(|_| None);
+        }
         Ok(None)
     }
 
-    /// Changes when the segment is truncated.
+    /// Changes when the segment is truncated or repaired.
     pub fn version(&self) -> u64 {
         self.known.lock().version()
     }
@@ -372,19 +417,23 @@ impl Segment {
         version: u64,
     ) -> Result<BatchesEnd, ScanError> {
         let limit = first.position.saturating_add(max_bytes as u64);
+        let intact = self.intact_around(first.header.base_offset)?;
         let (start, size, end_offset) = {
             let state = self.state.read();
-            if limit >= state.size && upper_bound >= state.end_offset {
-                return Ok(BatchesEnd { position: state.size, next_offset: state.end_offset });
+            let size = state.size.min(intact.positions.end);
+            let end_offset = state.end_offset.min(intact.offsets.end);
+            if limit >= size && upper_bound >= end_offset {
+                return Ok(BatchesEnd { position: size, next_offset: end_offset });
             }
             // Skips the batches that the index shows to be within both limits.
-            let by_position = state.offset_index.lookup_position(limit)?.position;
+            let by_position = state.offset_index.lookup_position(limit.min(size))?.position;
             let by_offset = state.offset_index.lookup(upper_bound.saturating_sub(1))?.position;
-            (u64::from(by_position.min(by_offset)), state.size, state.end_offset)
+            (u64::from(by_position.min(by_offset)), size, end_offset)
         };
         let start = start.max(first.end());
         let (mut position, mut next_offset) = (start, None);
-        let mut scan = BatchScan::new(&self.file, start, size, LOOKUP_PIECE_BYTES);
+        let scan = BatchScan::new(&self.file, start, size, LOOKUP_PIECE_BYTES);
+        let mut scan = scan.in_order(first.header.next_offset()..end_offset);
         while let Some(batch) = scan.next_batch()? {
             if batch.end() > limit || batch.header.last_offset() >= upper_bound {
                 // Without a batch in the run so far, the run ends where this one begins.
@@ -399,24 +448,43 @@ impl Segment {
         Ok(BatchesEnd { position, next_offset })
     }
 
-    /// Cuts all batches with offsets from `offset` on, and makes the segment active. Returns the
-    /// first batch that was cut.
+    /// What a truncation to `offset` cuts: whole batches, and whole damaged parts.
+    pub(crate) fn tail_from(&self, offset: i64) -> Result<Option<Extent>, StorageError> {
+        let first = match self.find_batch(offset) {
+            Ok(batch) => batch.map(|batch| batch.extent()),
+            Err(error) => {
+                let is_meant = |known: &Extent| matches!(error, ScanError::Invalid { position, .. } if position == known.positions.start);
+                let known = self.damage().into_iter().find(is_meant);
+                Some(known.ok_or_else(|| self.scan_failed(error))?)
+            }
+        };
+        let whole = self.extent();
+        Ok(first.map(|first| Extent {
+            positions: first.positions.start..whole.positions.end,
+            offsets: first.offsets.start..whole.offsets.end,
+        }))
+    }
+
+    /// Cuts [`Segment::tail_from`], which it returns, and makes the segment active.
     pub(crate) fn truncate_to(
         &self,
         offset: i64,
         index_interval_bytes: u32,
         discard: &mut Discard<'_>,
-    ) -> Result<Option<ScannedBatch>, StorageError> {
-        let cut = self.find_batch(offset).map_err(|e| e.into_storage_error(&self.file))?;
+    ) -> Result<Option<Extent>, StorageError> {
+        let cut = self.tail_from(offset)?;
         self.activate().map_err(self.error("load the indexes of"))?;
         let mut state = self.state.write();
         if let Some(cut) = &cut {
-            discard.tail(&self.file, cut.position, cut.header.base_offset..state.end_offset)?;
+            discard.tail(&self.file, cut.positions.start, cut.offsets.clone())?;
+            let mut damage = self.damage();
+            damage.retain(|known| known.positions.start < cut.positions.start);
+            self.set_damage(damage);
             self.known.lock().clear();
             self.remove_key_index();
             // Otherwise a crash could bring back the old end, partly overwritten by newer batches.
             self.file.sync_data().map_err(self.error("flush"))?;
-            state.size = cut.position;
+            state.size = cut.positions.start;
         }
         state.offset_index.truncate_to(offset).map_err(self.error("truncate the index of"))?;
         state.time_index.truncate_to(offset).map_err(self.error("truncate the index of"))?;

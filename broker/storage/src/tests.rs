@@ -21,6 +21,7 @@ mod power;
 mod prepending;
 mod reading;
 mod recovery;
+mod repair;
 mod search;
 mod together;
 mod transactions;

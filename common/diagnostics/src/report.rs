@@ -5,6 +5,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::scrub::DamageReport;
+
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HistoryQuery {
@@ -39,6 +41,8 @@ pub struct HistoryReport {
     pub dirs: Vec<DirReport>,
     /// Some of the broker's replicas that it cannot open or read, as topic and partition.
     pub unusable: Vec<(String, i32)>,
+    /// Some of the damage in those.
+    pub damage: Vec<DamageReport>,
     /// Unless most clocks agree with the broker's: how far it is ahead of the others.
     pub clock_ahead_ms: Option<i64>,
     pub unreachable: Vec<UnreachableBroker>,

@@ -13,6 +13,7 @@ use ottla_common::types::{BrokerId, TopicPartition};
 use ottla_diagnostics::report::{
     CoordinatorReport, DirReport, HistoryQuery, HistoryReport, clock_difference,
 };
+use ottla_diagnostics::scrub::DamageReport;
 use ottla_diagnostics::wire;
 use ottla_protocol::messages::metadata::{MetadataRequest, MetadataResponse};
 use ottla_protocol::metadata_age;
@@ -37,6 +38,7 @@ pub enum HealthProblem {
     DiskFull { broker: BrokerId, path: String },
     DiskOffline { broker: BrokerId, path: String },
     Unusable { broker: BrokerId, partition: TopicPartition },
+    Damaged { broker: BrokerId, damage: DamageReport },
     BrokenLink { from: BrokerId, to: BrokerId, reason: String },
     WrongClock { broker: BrokerId, ahead_ms: i64 },
     NoOauthKeys(BrokerId),
@@ -60,7 +62,7 @@ impl HealthProblem {
             Self::DiskHung { .. } => "disk_hung",
             Self::DiskFull { .. } => "disk_full",
             Self::DiskOffline { .. } => "disk_offline",
-            Self::Unusable { .. } => "replica_unusable",
+            Self::Unusable { .. } | Self::Damaged { .. } => "replica_unusable",
             Self::BrokenLink { .. } => "broken_link",
             Self::WrongClock { .. } => "wrong_clock",
             Self::NoOauthKeys(_) => "no_oauth_keys",
@@ -102,6 +104,7 @@ impl fmt::Display for HealthProblem {
             Self::Unusable { broker, partition } => {
                 write!(f, "broker {broker} cannot read {partition}; its /health says why")
             }
+            Self::Damaged { broker, damage } => f.write_str(&damage.sentence(broker.0)),
             Self::BrokenLink { from, to, reason } => {
                 write!(f, "broker {from} cannot reach broker {to}: {reason}")
             }
@@ -156,8 +159,14 @@ impl View {
         let mut problems: Vec<HealthProblem> = disks.collect();
         for (topic, number) in &history.unusable {
             let partition = TopicPartition::new(topic.as_str(), *number);
-            problems.push(HealthProblem::Unusable { broker, partition });
+            let is_meant =
+                |damage: &DamageReport| damage.topic == *topic && damage.partition == *number;
+            if !history.damage.iter().any(is_meant) {
+                problems.push(HealthProblem::Unusable { broker, partition });
+            }
         }
+        let damage = history.damage.iter().cloned();
+        problems.extend(damage.map(|damage| HealthProblem::Damaged { broker, damage }));
         problems.extend(self.is_cut_off.then_some(HealthProblem::CutOff(broker)));
         problems.extend(history.unreachable.iter().map(|link| HealthProblem::BrokenLink {
             from: broker,

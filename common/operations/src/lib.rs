@@ -24,6 +24,7 @@ pub mod record_offsets;
 pub mod record_text;
 pub mod registry;
 pub mod replication_factor;
+pub mod scrub;
 pub mod search;
 pub mod sql;
 pub mod status;

@@ -23,6 +23,10 @@ pub const OPEN_LISTENERS_TAG: u32 = 10_000;
 pub const TRAFFIC_TAG: u32 = 10_001;
 pub const CATCH_UP_TAG: u32 = 10_003;
 pub const PING_TAG: u32 = 10_004;
+pub const COPY_TAG: u32 = 10_005;
+/// In the response, beside [`COPY_TAG`].
+pub const COPIED_BATCHES_TAG: u32 = 10_006;
+pub const SCRUB_TAG: u32 = 10_007;
 pub const HISTORY_TAG: u32 = 10_020;
 pub const ROLES_TAG: u32 = 10_048;
 pub const REGISTRY_LOG_TAG: u32 = 10_081;
@@ -47,6 +51,8 @@ pub const CLEANED_OFFSET_TAG: u32 = 10_003;
 pub const PIPELINE_TAG: u32 = 10_004;
 /// In each partition: the follower's stream, and in the response the offsets that continue it.
 pub const STREAM_TAG: u32 = 10_005;
+/// In a partition of a follower's request: the records from there on seemed damaged.
+pub const DAMAGE_TAG: u32 = 10_006;
 /// With OFFSET_MOVED_TO_TIERED_STORAGE: the leader's local start, and the producers there.
 pub const LOCAL_START_TAG: u32 = 10_470;
 /// In the request and in each partition: the filter, the end and the progress of a search.
@@ -90,6 +96,10 @@ pub enum OwnRequest {
     CatchUp,
     /// The wall times of the two brokers.
     Ping,
+    /// `CopyRequest` and `CopyReply`: batches for the repair of a replica.
+    Copy,
+    /// `ScrubRequest` and `ScrubReport`. Needs Describe on the cluster, or Alter to start a scrub.
+    Scrub,
     /// `HistoryQuery` and `HistoryReport`. The report has only what the client may describe.
     History,
     /// Empty, and `TrafficReport`. Needs Describe on the cluster.
@@ -115,12 +125,14 @@ enum Sender {
 
 /// The request, its carrier, its tag and its sender. If a carrier has several of these tags, the
 /// first row counts.
-const OWN_REQUESTS: [(OwnRequest, ApiKey, u32, Sender); 11] = [
+const OWN_REQUESTS: [(OwnRequest, ApiKey, u32, Sender); 13] = [
     (OwnRequest::Mirror, ApiKey::DescribeCluster, MIRROR_TAG, Sender::Anyone),
     (OwnRequest::MirrorPeer, ApiKey::DescribeCluster, MIRROR_PEER_TAG, Sender::Broker),
     (OwnRequest::RegistryLog, ApiKey::DescribeCluster, REGISTRY_LOG_TAG, Sender::Broker),
     (OwnRequest::CatchUp, ApiKey::DescribeCluster, CATCH_UP_TAG, Sender::Broker),
     (OwnRequest::Ping, ApiKey::DescribeCluster, PING_TAG, Sender::Broker),
+    (OwnRequest::Copy, ApiKey::DescribeCluster, COPY_TAG, Sender::Broker),
+    (OwnRequest::Scrub, ApiKey::DescribeCluster, SCRUB_TAG, Sender::Anyone),
     (OwnRequest::History, ApiKey::DescribeCluster, HISTORY_TAG, Sender::Anyone),
     (OwnRequest::Traffic, ApiKey::DescribeCluster, TRAFFIC_TAG, Sender::Anyone),
     (OwnRequest::Roles, ApiKey::DescribeCluster, ROLES_TAG, Sender::Anyone),

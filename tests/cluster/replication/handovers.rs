@@ -10,6 +10,7 @@ use ottla_common::types::{BrokerId, CONSUMER_OFFSETS, TopicPartition};
 use ottla_metadata::image::{MetadataImage, PartitionImage};
 use ottla_operations::health::HealthReport;
 use ottla_operations::why::{Cause, Subject, WhyOptions, explain};
+use ottla_protocol::record_batch::{BATCH_HEADER_SIZE, batches, checksum, set_crc};
 use ottla_tests::brokers::Brokers;
 use ottla_tests::proxy::Proxy;
 
@@ -128,7 +129,14 @@ async fn a_leader_that_cannot_load_the_offsets_of_groups_hands_over() {
     let damaged = replicas[0];
     let file = format!("0/{CONSUMER_OFFSETS}-0/00000000000000000000.log");
     let path = site.brokers.folder(damaged.0).join(file);
-    std::fs::File::options().write(true).open(path).unwrap().write_all_at(b"bad", 72).unwrap();
+    // With a right CRC, so that no repair finds it.
+    let intact = batches(std::fs::read(&path).unwrap().into()).next().unwrap().unwrap().bytes;
+    let mut invalid = intact.to_vec();
+    invalid[BATCH_HEADER_SIZE..].fill(0xff);
+    let crc = checksum(&invalid);
+    set_crc(&mut invalid, crc).unwrap();
+    let file = std::fs::File::options().write(true).open(path).unwrap();
+    file.write_all_at(&invalid, 0).unwrap();
 
     let offsets = TopicPartition::new(CONSUMER_OFFSETS, 0);
     let reordered = [(offsets.clone(), Some(replicas))].into();
@@ -140,5 +148,10 @@ async fn a_leader_that_cannot_load_the_offsets_of_groups_hands_over() {
     assert_eq!(committed[&partition].offset, 1);
     let words = "cannot load __consumer_offsets-0";
     site.assert_named(Cause::UnusableReplica, damaged.0, words, "unreadable_replicas").await;
+
+    file.write_all_at(&intact, 0).unwrap();
+    let image = &site.brokers.broker(2).parts().image;
+    let recovered = image.wait_until(TIMEOUT, |image| image.log_reports.impairments.is_empty());
+    recovered.await.expect("a follower tries the load again");
     site.brokers.stop().await;
 }

@@ -17,7 +17,7 @@ use ottla_tests::brokers::Brokers;
 use super::log_dirs::{TIMEOUT, TOPIC, connect, send, values};
 
 /// Waits until `ottla cluster health` would name these kinds of problems, and no other.
-async fn until_problems(admin: &Admin, kinds: &[&str]) {
+pub(super) async fn until_problems(admin: &Admin, kinds: &[&str]) {
     let deadline = Instant::now() + TIMEOUT;
     loop {
         let problems = HealthReport::read(admin, 2).await.problems;
@@ -29,7 +29,7 @@ async fn until_problems(admin: &Admin, kinds: &[&str]) {
     }
 }
 
-fn topic_on(name: &str, brokers: &[i32]) -> NewTopic {
+pub(super) fn topic_on(name: &str, brokers: &[i32]) -> NewTopic {
     let replicas = brokers.iter().copied().map(BrokerId).collect();
     NewTopic { assignments: [(0, replicas)].into(), ..NewTopic::new(name, -1, -1) }
 }
@@ -68,8 +68,8 @@ async fn a_broker_without_one_of_its_directories_says_so_and_is_spared_new_repli
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn damage_that_a_read_has_met_is_reported_and_a_restart_repairs_it() {
-    let mut brokers = Brokers::start(2, &[]).await.unwrap();
+async fn damage_that_a_read_has_met_is_repaired_while_the_client_retries() {
+    let brokers = Brokers::start(2, &[]).await.unwrap();
     let admin = Admin::new(connect(&brokers.bootstrap()).await);
     let configs = [("segment.bytes".to_owned(), "1048576".to_owned())].into();
     admin.create_topic(&NewTopic { configs, ..topic_on(TOPIC, &[1, 2]) }).await.unwrap();
@@ -89,13 +89,9 @@ async fn damage_that_a_read_has_met_is_reported_and_a_restart_repairs_it() {
     let topics = vec![FetchTopic { topic: TOPIC.into(), partitions, ..Default::default() }];
     let request = FetchRequest { max_bytes: 1 << 20, topics, ..Default::default() };
     let response = brokers.client(1).await.unwrap().call(12, &request).await.unwrap();
-    assert_eq!(response.responses[0].partitions[0].error_code, ErrorCode::CorruptMessage.code());
-    until_problems(&admin, &["replica_unusable"]).await;
-
-    brokers.stop_broker(1).await.unwrap();
-    brokers.start_broker(1).await.unwrap();
-    until_problems(&admin, &[]).await;
-    assert!(std::fs::read(&path).unwrap().starts_with(&before[..100]));
+    assert_eq!(response.responses[0].partitions[0].error_code, ErrorCode::KafkaStorageError.code());
     assert_eq!(values(admin.cluster(), 40).await, (0..40).collect::<Vec<_>>());
+    until_problems(&admin, &[]).await;
+    assert!(std::fs::read(&path).unwrap() == before);
     brokers.stop().await;
 }

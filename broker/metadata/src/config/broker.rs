@@ -207,6 +207,10 @@ pub struct ThrottleRates {
 #[derive(Clone, Debug, PartialEq)]
 pub struct LogsConfig {
     pub log_journal_bytes: u64,
+    /// 0 for no periodic scrub.
+    pub log_scrub_interval_ms: u64,
+    pub log_scrub_io_max_bytes_per_second: u64,
+    pub log_verify_cold_reads: bool,
     /// 0 for no trash.
     pub log_trash_retention_ms: i64,
     pub log_retention_check_interval_ms: u64,
@@ -546,6 +550,9 @@ impl Read<'_> {
     fn logs(&self) -> LogsConfig {
         LogsConfig {
             log_journal_bytes: self.u64("log.journal.bytes"),
+            log_scrub_interval_ms: self.u64("log.scrub.interval.ms"),
+            log_scrub_io_max_bytes_per_second: self.u64("log.scrub.io.max.bytes.per.second"),
+            log_verify_cold_reads: self.boolean("log.verify.cold.reads"),
             log_trash_retention_ms: self.i64("log.trash.retention.ms"),
             log_retention_check_interval_ms: self.u64("log.retention.check.interval.ms"),
             log_flush_offset_checkpoint_interval_ms: self

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use ottla_common::clock::wall_time_ms;
+use ottla_common::types::TopicPartition;
 use ottla_diagnostics::age_ms;
 use ottla_diagnostics::limits::REPORTED_FLOWS_MAX;
 use ottla_diagnostics::report::{
@@ -25,6 +26,7 @@ use crate::handlers::shared::authorization::{Operation, Resource};
 use crate::handlers::shared::context::Context;
 use crate::history::now_ms;
 use crate::network::{Close, Reply};
+use crate::replication::background::repairs::damage_of;
 use crate::replication::partition::Partition;
 use crate::sampling::{key_of, sample, sample_syncs};
 
@@ -108,6 +110,10 @@ fn report(context: &Context, query: &HistoryQuery) -> HistoryReport {
             ..DirReport::default()
         }));
         report.unusable = asker.unusable();
+        for (topic, number) in &report.unusable {
+            let log = replicas.logs().log(&TopicPartition::new(topic.as_str(), *number));
+            report.damage.extend(log.iter().flat_map(|log| damage_of(log)).take(UNUSABLE_MAX));
+        }
         let impairments = context.parts.impairments.load();
         report.clock_ahead_ms = impairments.clock_ahead_ms;
         for (id, reason) in &impairments.unreachable {

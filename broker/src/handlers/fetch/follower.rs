@@ -24,7 +24,7 @@ use super::{Limits, TOPIC_IDS_FROM, top_level_error};
 use crate::handlers::shared::context::Context;
 use crate::network::{Close, Reply};
 use crate::replication::fetch_fields::{
-    cleaned_offset, fetch_count, flushed_offset, last_answer, stream, successors,
+    cleaned_offset, fetch_count, flushed_offset, has_met_damage, last_answer, stream, successors,
 };
 use crate::replication::fetch_sessions::{FINAL_EPOCH, INITIAL_EPOCH, NO_SESSION};
 use crate::replication::follower_session::{FollowerSession, Key, Listed, Position};
@@ -194,6 +194,9 @@ fn note(
     // True if the follower should join the ISR; the partition is then queued for that change.
     if partition.follower_fetched(position)? {
         context.parts.replicas.candidates().add(partition);
+    }
+    if has_met_damage(wanted) {
+        partition.log().verify_reads_at(wanted.fetch_offset);
     }
     // Consumers of this follower may wait for records to be committed, while no produce
     // request has asked this leader for the necessary flush.

@@ -38,6 +38,7 @@ use crate::network::{Close, ConnectionInfo, Reply};
 use crate::peers::Peers;
 use crate::quotas::Quotas;
 use crate::replication::background::impairment_watch::OwnImpairments;
+use crate::replication::background::scrub::RequestedScrubs;
 use crate::replication::fetch_sessions::{FetchSessions, SessionLimits};
 use crate::replication::replica_manager::ReplicaManager;
 use crate::schemas::Schemas;
@@ -87,6 +88,7 @@ pub struct Parts {
     pub problems: Problems,
     pub(crate) pending_repair: PendingRepair,
     pub(crate) impairments: Arc<ArcSwap<OwnImpairments>>,
+    pub(crate) scrubs: Arc<RequestedScrubs>,
     pub telemetry: ClientTelemetry,
     pub quotas: Arc<Quotas>,
     /// The memory of responses, for handlers that read records into theirs.
@@ -179,6 +181,7 @@ impl Parts {
             fetch_sessions: FetchSessions::new(limits),
             searches: Arc::default(),
             impairments: Arc::default(),
+            scrubs: Arc::default(),
             taken_back: TakenBack::default(),
             groups,
             transactions,

@@ -168,7 +168,7 @@ impl ImpairmentWatch {
         let mut unreadable = BTreeMap::new();
         for partition in self.replicas.all() {
             let load_failure = partition.replica().load_failure();
-            if load_failure.is_some() || partition.log().local().damaged_file().is_some() {
+            if load_failure.is_some() || partition.log().local().is_damaged() {
                 let replica = UnreadableReplica { topic_id: partition.topic_id(), load_failure };
                 unreadable.insert(partition.topic_partition().clone(), replica);
             }
@@ -205,7 +205,7 @@ struct Watched {
     /// Leaders move only if this clock is known to be wrong. Otherwise they might move to the one
     /// that is, which would delete records by it.
     clock: ConditionJudge,
-    /// The operator is told of any disagreement.
+    /// Any disagreement is reported to the operator.
     agreement: ConditionJudge,
     ping_errors: BTreeMap<BrokerId, String>,
     looks: u64,

@@ -4,11 +4,12 @@ use bytes::Bytes;
 use ottla_common::tasks;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::fetch::response::PartitionData;
-use ottla_protocol::record_batch::batches;
+use ottla_protocol::record_batch::{RecordBatch, batches};
 use ottla_protocol::wire::Records;
 use ottla_storage::error::AppendError;
 use ottla_storage::formats::leader_epochs::EpochEnd;
 
+use super::assignments::Recipient;
 use crate::replication::fetch_fields::{LocalStart, cleaned_offset, continuation};
 use crate::replication::partition::following::Fetched;
 use crate::replication::partition::{FollowError, Partition};
@@ -22,17 +23,23 @@ pub(super) enum Problem {
     BrokenStream,
 }
 
+impl Problem {
+    pub(super) fn may_be_damage(&self) -> bool {
+        matches!(
+            self,
+            Self::BrokenStream | Self::Here(FollowError::Append(AppendError::CorruptMessage(_)))
+        )
+    }
+}
+
 impl From<FollowError> for Problem {
     fn from(error: FollowError) -> Self {
         Self::Here(error)
     }
 }
 
-pub(super) fn take_data(
-    partition: &Partition,
-    leader_epoch: i32,
-    data: PartitionData,
-) -> Result<(), Problem> {
+pub(super) fn take_data(recipient: &Recipient, data: PartitionData) -> Result<(), Problem> {
+    let Recipient { ref partition, leader_epoch, .. } = *recipient;
     match ErrorCode::from_code(data.error_code) {
         ErrorCode::None => {}
         ErrorCode::OffsetOutOfRange if data.log_start_offset >= 0 => {
@@ -69,8 +76,8 @@ pub(super) fn take_data(
         _ => Bytes::new(),
     };
     let named = continuation(&data.unknown_tagged_fields);
+    let end = check_order(recipient, &records).map_err(FollowError::Append)?;
     // A deposed leader may have rewritten the file from which it was sending.
-    let end = batches(records.clone()).flatten().last().map(|batch| batch.header.next_offset());
     if named.zip(end).is_some_and(|(named, end)| end > named.to) {
         return Err(Problem::BrokenStream);
     }
@@ -86,6 +93,30 @@ pub(super) fn take_data(
         return Err(Problem::BrokenStream);
     }
     Ok(())
+}
+
+/// No CRC covers offsets and leader epochs, so damage there shows only in their order. Returns the
+/// offset after the last batch.
+fn check_order(recipient: &Recipient, records: &Bytes) -> Result<Option<i64>, AppendError> {
+    if records.is_empty() {
+        return Ok(None);
+    }
+    let log = recipient.partition.log().local();
+    let (log_end_offset, mut end) = (log.log_end_offset(), None);
+    let mut epoch = log.leader_epoch_for_offset(log_end_offset - 1).unwrap_or(-1);
+    // Epochs that Kafka wrote can go back, so the leader's own check decides.
+    let is_verified = recipient.damaged_offset == Some(log_end_offset);
+    for RecordBatch { header, .. } in batches(records.clone()).flatten() {
+        let is_new = header.next_offset() > log_end_offset;
+        let goes_back = is_new && header.partition_leader_epoch < epoch;
+        if Some(header.base_offset) < end || goes_back && !is_verified {
+            let what = format!("the batch of offset {} is out of order", header.base_offset);
+            return Err(AppendError::CorruptMessage(what));
+        }
+        epoch = if is_new { header.partition_leader_epoch } else { epoch };
+        end = Some(header.next_offset());
+    }
+    Ok(end)
 }
 
 /// Brings the leader's log start offset to disk. Waits for syncs.

@@ -14,7 +14,7 @@ use ottla_protocol::messages::fetch::request::{FetchPartition, FetchTopic, Forgo
 use tokio::time::Instant;
 
 use crate::replication::fetch_fields::{
-    add_cleaned_offset, add_stream, forget, set_flushed_offset,
+    add_cleaned_offset, add_damage, add_stream, forget, set_flushed_offset,
 };
 use crate::replication::follower_session::Key;
 use crate::replication::partition::Partition;
@@ -42,6 +42,8 @@ struct Followed {
     intake: Intake,
     /// The number of consecutive errors.
     failures: u32,
+    /// The end of the log when the leader's next records last seemed damaged.
+    damaged_offset: Option<i64>,
     /// The end of the current pause, if any.
     retry_at: Option<Instant>,
 }
@@ -68,6 +70,8 @@ pub(crate) struct Recipient {
     pub partition: Arc<Partition>,
     pub leader_epoch: i32,
     pub intake: Intake,
+    /// The leader was asked to verify the records from this offset on.
+    pub damaged_offset: Option<i64>,
 }
 
 /// The partitions of one fetch request.
@@ -106,6 +110,7 @@ impl Assignments {
             sent,
             intake: Intake::default(),
             failures: 0,
+            damaged_offset: None,
             retry_at: None,
         };
         self.followed.insert(key, followed);
@@ -133,9 +138,15 @@ impl Assignments {
 
     /// What the answer for a partition is applied to; `None` if it is not followed.
     pub(crate) fn recipient(&self, key: Key) -> Option<Recipient> {
-        let Followed { partition, leader_epoch, intake, .. } = self.followed.get(&key)?;
+        let Followed { partition, leader_epoch, intake, damaged_offset, .. } =
+            self.followed.get(&key)?;
         let partition = Arc::clone(partition);
-        Some(Recipient { partition, leader_epoch: *leader_epoch, intake: *intake })
+        Some(Recipient {
+            partition,
+            leader_epoch: *leader_epoch,
+            intake: *intake,
+            damaged_offset: *damaged_offset,
+        })
     }
 
     /// Whether the leader's session contains any partitions.
@@ -235,6 +246,13 @@ impl Assignments {
         self.remove_from_session(key);
     }
 
+    /// Has the leader verify the records that follow the log's end.
+    pub(crate) fn report_damage(&mut self, key: Key) {
+        if let Some(followed) = self.followed.get_mut(&key) {
+            followed.damaged_offset = Some(followed.partition.log().log_end_offset());
+        }
+    }
+
     /// Pauses a partition because of its throttle.
     pub(crate) fn pause(&mut self, key: Key, pause: Duration, now: Instant) {
         if !pause.is_zero() && self.followed.contains_key(&key) {
@@ -314,6 +332,9 @@ impl Assignments {
             self.forgotten.remove(&key);
             let mut partition = state.fetch_partition(key.1, partition_max_bytes);
             add_stream(&mut partition, Stream { id, is_throttled: state.is_throttled });
+            if followed.damaged_offset == Some(partition.fetch_offset) {
+                add_damage(&mut partition);
+            }
             match wanted.topics.last_mut().filter(|topic| topic.topic_id == key.0) {
                 Some(topic) => topic.partitions.push(partition),
                 None => wanted.topics.push(FetchTopic {

@@ -387,7 +387,7 @@ impl Fetcher {
         }
         let size = data.records.as_ref().map_or(0, |records| records.len() as u64);
         let PartitionData { high_watermark, log_start_offset, .. } = data;
-        let taken = take_data(partition, leader_epoch, data);
+        let taken = take_data(recipient, data);
         if only_appends && partition.log().lacks_start(log_start_offset) {
             let trimmed =
                 Trimmed { partition: Arc::clone(partition), leader_epoch, log_start_offset };
@@ -416,6 +416,9 @@ impl Fetcher {
         let key = key_of(partition);
         let name = partition.topic_partition();
         let mut assignments = self.assignments.lock();
+        if problem.may_be_damage() {
+            assignments.report_damage(key);
+        }
         match problem {
             Problem::BrokenStream => {
                 info!(

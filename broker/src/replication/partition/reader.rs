@@ -176,25 +176,31 @@ impl Partition {
                 self.read_from(log, request)
             }
             Err(LogReadError::OffsetOutOfRange { .. }) => Err(out_of_range),
-            Err(LogReadError::Storage(error)) if error.would_block() => Ok(None),
+            Err(LogReadError::Storage(error)) if error.would_block() => {
+                self.log().note_cache_miss(offset);
+                Ok(None)
+            }
             // The reply has other records already. The client will ask for this partition again.
             Err(LogReadError::Storage(error))
                 if error.is_too_many_open() && !request.min_one_batch =>
             {
                 Ok(Some(read))
             }
+            // Clients retry a storage error, but report CORRUPT_MESSAGE to the application. The
+            // repair logs the damage.
+            Err(LogReadError::Storage(StorageError::Corrupt { .. })) => {
+                let is_client =
+                    reader != Reader::Follower && matches!(purpose, ReadPurpose::Fetch(_));
+                let is_final = is_client && log.is_beyond_repair(offset);
+                Err(if is_final { ErrorCode::CorruptMessage } else { ErrorCode::KafkaStorageError }
+                    .into())
+            }
             Err(LogReadError::Storage(error)) => {
                 if !log.is_closed() {
                     let partition = self.topic_partition();
                     tracing::error!(%partition, %error, "cannot read the log");
                 }
-                // Clients report CORRUPT_MESSAGE to the application, but retry a storage error.
-                let is_told = matches!(
-                    (&error, reader, request.purpose),
-                    (StorageError::Corrupt { .. }, Reader::Consumer(_), ReadPurpose::Fetch(_))
-                );
-                Err(if is_told { ErrorCode::CorruptMessage } else { ErrorCode::KafkaStorageError }
-                    .into())
+                Err(ErrorCode::KafkaStorageError.into())
             }
         }
     }

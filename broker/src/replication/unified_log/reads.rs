@@ -74,8 +74,19 @@ impl UnifiedLog {
         Ok(())
     }
 
-    pub(crate) fn note_damage_at(&self, offset: i64) {
-        self.local().note_damage_at(offset);
+    pub(crate) fn suspect_damage_at(&self, offset: i64) {
+        self.local().suspect_damage_at(offset);
+    }
+
+    pub(crate) fn verify_reads_at(&self, offset: i64) {
+        self.local().verify_reads_at(offset);
+    }
+
+    /// Readahead makes the next reads look cached, so the miss counts for the whole segment.
+    pub(in crate::replication) fn note_cache_miss(&self, offset: i64) {
+        if self.logs.verifies_cold_reads() {
+            self.verify_reads_at(offset);
+        }
     }
 
     /// How long to leave the disk to producers after a read of old records.

@@ -12,7 +12,7 @@ use crate::segment::aborted_index::AbortedEntry;
 const WRITE_BYTES: usize = 1 << 20;
 
 /// Call [`BatchWriter::flush`] after the last batch: dropping the writer discards what it holds.
-pub(super) struct BatchWriter<'a> {
+pub(crate) struct BatchWriter<'a> {
     segment: &'a Segment,
     index_interval_bytes: u32,
     headers: Vec<BatchHeader>,

@@ -25,9 +25,7 @@ use crate::log::cleaning_state::KeptTombstones;
 use crate::log::producers::marker::find_marker;
 use crate::log::reader::aborted_entries;
 use crate::log::segments::segments_from;
-use crate::segment::batch_scan::{
-    BatchScan, SEQUENTIAL_PIECE_BYTES, ScanError, ScannedBatch, read_batch,
-};
+use crate::segment::batch_scan::{BatchScan, ScanError, ScannedBatch, read_batch};
 
 /// Why a pass did not come to its end.
 #[derive(Debug, thiserror::Error)]
@@ -122,7 +120,11 @@ pub(crate) fn clean(
         Err(CleanError::Storage(_) | CleanError::Uncleanable(_)) if !pass.is_current() => {
             Err(CleanError::Overtaken)
         }
-        Err(CleanError::Storage(error @ StorageError::Corrupt { .. })) => {
+        Err(CleanError::Storage(ref error @ StorageError::Corrupt { ref path, .. })) => {
+            let segments = log.segments().load();
+            if let Some(segment) = segments.iter().find(|segment| segment.file().path() == path) {
+                segment.suspect();
+            }
             Err(CleanError::Uncleanable(error.to_string()))
         }
         Err(CleanError::Storage(error)) => Err(CleanError::Storage(log.failed(error))),
@@ -189,6 +191,10 @@ impl Pass<'_> {
         cleanable: &Cleanable,
         config: &CleanerConfig,
     ) -> Result<Cleaned, CleanError> {
+        // A repair uses the same temporary files, and waits only for a pass that has begun.
+        if self.log.is_damaged() {
+            return Err(CleanError::Overtaken);
+        }
         self.secure(cleanable.first_uncleanable_offset)?;
         let segments = self.log.segments().load_full();
         // The active segment is excluded even if it is empty, and so ends where the others do: it
@@ -289,8 +295,7 @@ impl Pass<'_> {
     fn index_segment(&mut self, segment: &Segment, from: i64) -> Result<bool, CleanError> {
         let invalid = |error: ScanError| error.into_storage_error(segment.file());
         let Some(first) = segment.find_batch(from).map_err(invalid)? else { return Ok(true) };
-        let (position, size) = (first.position, segment.size());
-        let mut scan = BatchScan::new(segment.file(), position, size, SEQUENTIAL_PIECE_BYTES);
+        let mut scan = segment.scan_from(first.position);
         while let Some(scanned) = scan.next_batch().map_err(invalid)? {
             let batch = self.read(segment, &scanned)?;
             if self.judge(&batch, segment)? == BatchDecision::Keep && !batch.header.is_control() {

@@ -243,7 +243,7 @@ impl Shared {
     fn due_part(&self, log: &Log, end_offset: i64, now_ms: i64) -> Option<Cleanable> {
         let config = log.config();
         // Tombstones must stay while the values that they delete are in the bucket.
-        let compacts = config.cleanup_compact && !log.is_evicted();
+        let compacts = config.cleanup_compact && !log.is_evicted() && !log.needs_repair();
         if !compacts || !log.cleaning().is_available(self.clock.monotonic_ms()) {
             return None;
         }
@@ -298,7 +298,7 @@ fn report(log: &Log, result: Result<Cleaned, CleanError>, took_ms: u64) {
             debug!(log = %name, "compaction was interrupted");
         }
         Err(CleanError::Uncleanable(what)) => {
-            error!(log = %name, %what, "the log is not compacted until the broker starts again");
+            error!(log = %name, %what, "the log is not compacted until a repair or a restart");
             log.cleaning().set_uncleanable(what);
         }
         Err(CleanError::Storage(error)) => warn!(log = %name, %error, "compaction failed"),

@@ -15,7 +15,7 @@ const PROBE_FILE: &str = "disk-probe.tmp";
 impl LogDir {
     /// Whether periodic work should enter the directory. It would not come back from a stalled one,
     /// and so not get to the others.
-    pub(crate) fn is_responsive(&self) -> bool {
+    pub fn is_responsive(&self) -> bool {
         self.check_online().is_ok() && !self.health().is_stalled()
     }
 

@@ -115,6 +115,25 @@ impl<'a> Discard<'a> {
         self.bytes(file, range, offsets, || file_system.move_records(replacement, file.path()))
     }
 
+    /// Keeps damaged bytes that the caller is about to replace by intact ones.
+    pub(crate) fn replaced(
+        &mut self,
+        bytes: &[u8],
+        offsets: Range<i64>,
+    ) -> Result<(), StorageError> {
+        self.check(&offsets)?;
+        let (file_system, size) = (self.trash.file_system(), bytes.len() as u64);
+        let put = |to: &Path| {
+            let kept = file_system.open(to)?;
+            let written = kept.write_all_at(bytes, 0).and_then(|()| kept.sync_data());
+            written.inspect_err(|_| drop(file_system.remove(to)))
+        };
+        let kept = self.keep(offsets.start, DAMAGED_SUFFIX, size, put)?;
+        let trash = kept.as_deref().map(|path| tracing::field::display(path.display()));
+        warn!(log = %self.log, ?offsets, bytes = size, trash, "replacing damaged bytes");
+        Ok(())
+    }
+
     fn bytes(
         &mut self,
         file: &DataFile,

@@ -496,6 +496,18 @@ impl Drop for DataFile {
     }
 }
 
+/// What scans read: a file through the page cache, or from the device.
+pub(crate) trait ReadAt {
+    /// Reads until `buffer` is full or the file ends. Returns the number of bytes.
+    fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize>;
+}
+
+impl ReadAt for DataFile {
+    fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+        Self::read_at(self, buffer, position)
+    }
+}
+
 impl DataFile {
     /// The path at which the file was opened.
     pub fn path(&self) -> &Path {

@@ -40,6 +40,10 @@ const PARTITION_KEY: &str = "ottla_partition";
 
 /// Kafka ignores this file.
 pub(crate) const MISSING_OFFSETS_FILE: &str = "missing-offsets";
+/// The missing offsets that await a copy from another replica, in the same format.
+pub(crate) const DAMAGED_OFFSETS_FILE: &str = "damaged-offsets";
+/// One entry: the log and the segment that the scrub has checked last.
+pub(crate) const SCRUB_FILE: &str = "scrub-offset-checkpoint";
 
 /// The offsets from `first` up to, but not including, `next`. Among missing offsets, an empty range
 /// says that the log may have had an unknown number of records from there on.
@@ -191,24 +195,26 @@ pub(crate) fn write_epochs(
 }
 
 /// In order.
-pub(crate) fn read_missing_offsets(
+pub(crate) fn read_ranges(
     file_system: &FileSystem,
     folder: &Path,
+    name: &str,
 ) -> Result<Content<Vec<OffsetRange>>, StorageError> {
     let parse = |[first, next]: [&str; 2]| {
         let range = OffsetRange { first: first.parse().ok()?, next: next.parse().ok()? };
         (range.first <= range.next).then_some(range)
     };
-    read(file_system, &folder.join(MISSING_OFFSETS_FILE), |content| parse_lines(content, parse))
+    read(file_system, &folder.join(name), |content| parse_lines(content, parse))
 }
 
 /// Replaces the file, or removes it if nothing is missing. This is on disk when the call returns.
-pub(crate) fn write_missing_offsets(
+pub(crate) fn write_ranges(
     file_system: &FileSystem,
     folder: &Path,
+    name: &str,
     missing: &[OffsetRange],
 ) -> Result<(), StorageError> {
-    let path = folder.join(MISSING_OFFSETS_FILE);
+    let path = folder.join(name);
     if missing.is_empty() {
         file_system.remove(&path).map_err(StorageError::io("remove", &path))?;
         return file_system.sync_folder(folder).map_err(StorageError::io("flush", folder));

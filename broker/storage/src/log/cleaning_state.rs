@@ -83,9 +83,13 @@ impl CleaningState {
         self.state.lock().is_moving = is_moving;
     }
 
-    /// Excludes the log from compaction until the broker restarts.
+    /// Excludes the log from compaction until it is repaired or the broker restarts.
     pub(crate) fn set_uncleanable(&self, reason: String) {
         self.state.lock().uncleanable = Some(reason);
+    }
+
+    pub(crate) fn note_repair(&self) {
+        self.state.lock().uncleanable = None;
     }
 
     pub(crate) fn set_last_error(&self, error: Option<String>) {

@@ -168,16 +168,23 @@ impl ProducerStateManager {
         &mut self.snapshots
     }
 
-    /// After the log was cut at `offset`: goes back to the newest snapshot before it, and replays
-    /// the batches that follow.
-    pub(crate) fn truncate_and_reload(
+    /// The producers as of the batches that end by `offset`.
+    pub(crate) fn state_at(
         &mut self,
         offset: i64,
         segments: &[Arc<Segment>],
+    ) -> Result<Producers, StorageError> {
+        Ok(self.snapshots.replay_range(segments, offset..offset)?.into_producers())
+    }
+
+    /// Takes the producers of a log that ends at `offset` now.
+    pub(crate) fn truncate(
+        &mut self,
+        offset: i64,
+        producers: Producers,
     ) -> Result<(), StorageError> {
         self.snapshots.remove_if(|snapshot| snapshot > offset)?;
-        let state = self.snapshots.replay(segments, offset)?;
-        self.state.replace(state.into_producers(), offset);
+        self.state.replace(producers, offset);
         Ok(())
     }
 

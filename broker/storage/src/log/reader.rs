@@ -9,9 +9,11 @@ use ottla_protocol::wire::FileRegion;
 use super::segments::segments_from;
 use crate::disk::page_cache;
 use crate::error::StorageError;
+use crate::formats::leader_epochs::LeaderEpochs;
 use crate::segment::Segment;
 use crate::segment::aborted_index::AbortedEntry;
-use crate::segment::batch_scan::ScanError;
+use crate::segment::damage::Extent;
+use crate::segment::verification::verify;
 
 #[derive(Clone, Copy, Debug)]
 pub struct LogReadRequest {
@@ -78,9 +80,11 @@ pub fn read_region(region: &FileRegion) -> std::io::Result<Bytes> {
     Ok(Bytes::from(bytes))
 }
 
-/// Whole batches from `request.offset` on, which must be in the log.
+/// Whole batches from `request.offset` on, which must be in the log. They end before known
+/// damage. `epochs` serves the reads that are verified.
 pub(crate) fn read(
     segments: &[Arc<Segment>],
+    epochs: &dyn Fn() -> LeaderEpochs,
     log_start_offset: i64,
     request: LogReadRequest,
 ) -> Result<LogRead, StorageError> {
@@ -102,27 +106,38 @@ pub(crate) fn read(
         read.segment_base_offset = segment.base_offset();
         // Before the search, so that no position is cached across a truncation.
         let version = segment.version();
-        let invalid = |error: ScanError| {
-            if matches!(error, ScanError::Invalid { .. }) {
-                segment.note_damage(version);
-            }
-            error.into_storage_error(segment.file())
-        };
-        let Some(first) = segment.find_batch(offset).map_err(invalid)? else { continue };
+        let invalid = |error| segment.scan_failed(error);
+        let first = segment.find_batch(offset).map_err(invalid)?;
+        if first.is_none_or(|first| first.header.base_offset > offset) {
+            segment.check_gap(offset).map_err(invalid)?;
+        }
+        let Some(first) = first else { continue };
+        if first.header.next_offset() > upper_bound && first.header.base_offset < upper_bound {
+            // Bounds lie between batches, so this one would hold up its reader for good.
+            verify(segment.file(), &first.extent(), &LeaderEpochs::default()).map_err(invalid)?;
+        }
         let size = first.header.size_bytes();
         if first.header.last_offset() >= upper_bound
             || (size > request.max_bytes && !request.min_one_batch)
         {
             break;
         }
+        let is_verified = segment.note_read(&first);
         let end = segment.batches_end(&first, request.max_bytes.max(size), upper_bound, version);
         let end = end.map_err(invalid)?;
+        if is_verified {
+            let offsets = first.header.base_offset..end.next_offset;
+            let extent = Extent { positions: first.position..end.position, offsets };
+            let epochs = if segment.has_own_epochs() { LeaderEpochs::default() } else { epochs() };
+            verify(segment.file(), &extent, &epochs).map_err(invalid)?;
+        }
         read.first_offset = first.header.base_offset;
         read.next_offset = end.next_offset;
         read.region = Some(FileRegion {
             file: segment.file().handle().map_err(segment.error("open"))?,
             position: first.position,
-            length: usize::try_from(end.position - first.position).unwrap_or(usize::MAX),
+            length: usize::try_from(end.position.saturating_sub(first.position))
+                .unwrap_or(usize::MAX),
         });
         break;
     }

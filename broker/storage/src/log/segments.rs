@@ -12,7 +12,7 @@ use super::folder::LogFolder;
 use crate::disk::discard::Discard;
 use crate::error::StorageError;
 use crate::log_config::LogConfig;
-use crate::segment::batch_scan::ScannedBatch;
+use crate::segment::damage::Extent;
 use crate::segment::{SEGMENT_SUFFIXES, Segment, segment_file};
 
 /// The segments from the one on that may hold `offset`.
@@ -130,14 +130,14 @@ impl SegmentWriter {
         })
     }
 
-    /// Cuts all batches from `offset` on, and the batch that `offset` is inside of. Returns the
-    /// first batch that was cut.
+    /// Cuts all batches from `offset` on, and the batch that `offset` is inside of. Returns what
+    /// was cut from the segment that is active now.
     pub(crate) fn truncate_to(
         &mut self,
         offset: i64,
         index_interval_bytes: u32,
         discard: &mut Discard<'_>,
-    ) -> Result<Option<ScannedBatch>, StorageError> {
+    ) -> Result<Option<Extent>, StorageError> {
         let segments = self.list.load_full();
         let kept = segments.partition_point(|segment| segment.base_offset() <= offset).max(1);
         let (kept, removed) = segments.split_at(kept.min(segments.len()));

@@ -52,7 +52,11 @@ impl Log {
         };
         let bytes = read_region(&region).map_err(StorageError::io("read", source.folder()))?;
         let size = bytes.len();
-        self.append_as_follower(bytes, now_ms)?;
+        self.append_as_follower(bytes, now_ms).inspect_err(|error| {
+            if !matches!(error, AppendError::Storage(_)) {
+                source.suspect_damage_at(offset);
+            }
+        })?;
         self.set_high_watermark(source.high_watermark());
         // The copy evicts later, where its own segments end. Downloads could not continue a log
         // that starts inside of a segment, and no snapshot would have the producers there.

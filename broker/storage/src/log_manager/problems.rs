@@ -25,13 +25,9 @@ impl LogManager {
             uncreated.map(|(name, why)| format!("{name} is offline on this broker: {why}"));
         problems.extend(first_few(uncreated));
         problems.extend(first_few(logs.online.iter().filter_map(|(name, log)| {
-            let file = log.damaged_file()?;
-            let file = file.display();
-            Some(format!(
-                "{name} has a damaged file, {file}; a restart of the broker repairs it from an \
-                 intact replica. If there is none, the restart drops records: first copy the \
-                 partition's folder on all its brokers"
-            ))
+            let damage = log.damage();
+            let more = if damage.len() > 1 { " (it has more damage)" } else { "" };
+            Some(format!("{name} {}{more}", damage.first()?))
         })));
         problems.extend(first_few(logs.online.iter().filter_map(|(name, log)| {
             let lost = log.missing_offsets().into_iter().find(|range| range.first < range.next)?;
@@ -47,10 +43,10 @@ impl LogManager {
         problems
     }
 
-    /// The logs that could not be opened or created, or in which a read has met damage.
+    /// The logs that could not be opened or created, or that are damaged.
     pub fn unusable(&self) -> Vec<TopicPartition> {
         let logs = self.logs.read();
-        let unreadable = logs.online.iter().filter(|(_, log)| log.damaged_file().is_some());
+        let unreadable = logs.online.iter().filter(|(_, log)| log.is_damaged());
         let unopened = logs.damaged.keys().chain(logs.uncreated.keys());
         unopened.chain(unreadable.map(|(name, _)| name)).cloned().collect()
     }

@@ -9,9 +9,7 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use bytes::Bytes;
-use ottla_protocol::record_batch::{BatchError, BatchHeader};
-use ottla_protocol::records::{BatchBuilder, BatchOptions};
+use ottla_protocol::record_batch::BatchHeader;
 use tracing::{error, warn};
 
 use super::super::error::StorageError;
@@ -19,15 +17,15 @@ use super::super::segment::{Segment, segment_file};
 use super::Recovery;
 use super::invalid_bytes::{has_unwritten, refuse_old_format};
 use crate::disk::discard::Reason;
-use crate::disk::files::{DataFile, copy};
-use crate::formats::checkpoints::{OffsetRange, write_missing_offsets};
+use crate::disk::files::copy;
+use crate::formats::checkpoints::{
+    DAMAGED_OFFSETS_FILE, MISSING_OFFSETS_FILE, OffsetRange, write_ranges,
+};
 use crate::formats::leader_epochs::LeaderEpochs;
+use crate::log::losses::placeholder;
 use crate::log::temporary_files::FolderContents;
-use crate::segment::batch_scan::{BatchScan, SEQUENTIAL_PIECE_BYTES, ScanError, ScannedBatch};
-
-/// Where the magic byte is in a batch. It rules out most places that are not the start of one.
-const MAGIC_POSITION: usize = 16;
-const MAGIC: u8 = 2;
+use crate::segment::batch_scan::{BatchScan, ScannedBatch};
+use crate::segment::verification::find_intact;
 
 /// Where a segment stops being valid.
 #[derive(Debug)]
@@ -116,6 +114,7 @@ impl Recovery<'_> {
             file.sync_data()
         };
         self.note_missing(lost)?;
+        self.note_repairable(lost)?;
         write().map_err(StorageError::io("repair", path))?;
         let mut discard = self.discard(Reason::Repair { valid_until: lost.first });
         discard.middle(segment.file(), position..next.position, lost.first..lost.next, &aside)?;
@@ -216,7 +215,19 @@ impl Recovery<'_> {
         let mut missing = self.missing.borrow_mut();
         missing.push(lost);
         missing.sort_by_key(|range| range.first);
-        write_missing_offsets(&self.file_system, self.folder, &missing)
+        write_ranges(&self.file_system, self.folder, MISSING_OFFSETS_FILE, &missing)
+    }
+
+    /// Records on disk that a placeholder stands for damaged bytes in the middle of the log, so
+    /// that a copy of those batches alone would make it whole.
+    pub(super) fn note_repairable(&self, lost: OffsetRange) -> Result<(), StorageError> {
+        let mut repairable = self.repairable.borrow_mut();
+        if lost.first >= lost.next || repairable.contains(&lost) {
+            return Ok(());
+        }
+        repairable.push(lost);
+        repairable.sort_by_key(|range| range.first);
+        write_ranges(&self.file_system, self.folder, DAMAGED_OFFSETS_FILE, &repairable)
     }
 
     /// Cuts a segment at `position`, where its valid batches end with the offset `valid_until`.
@@ -244,17 +255,6 @@ impl Recovery<'_> {
     }
 }
 
-/// An empty batch for missing records, with the leader epoch that they were written in.
-fn placeholder(lost: OffsetRange, epochs: &LeaderEpochs) -> Result<Bytes, BatchError> {
-    let latest = epochs.latest().map(|entry| entry.leader_epoch);
-    let partition_leader_epoch = epochs.epoch_for_offset(lost.first).or(latest).unwrap_or(-1);
-    let base_offset = lost.first;
-    let options = BatchOptions { base_offset, partition_leader_epoch, ..BatchOptions::default() };
-    let mut builder = BatchBuilder::new(options);
-    builder.set_last_offset(lost.next - 1)?;
-    builder.build()
-}
-
 /// Whether invalid bytes were written completely and have changed since.
 fn is_altered(segment: &Segment, invalid: Range<u64>, precedes_intact: bool) -> io::Result<bool> {
     let mut scan = BatchScan::new(segment.file(), invalid.start, invalid.end, 0);
@@ -266,48 +266,4 @@ fn has_intact(segment: &Segment) -> Result<bool, StorageError> {
     let length = segment.file().length().map_err(segment.error("read"))?;
     let found = find_intact(segment.file(), 0..length, segment.base_offset()..i64::MAX);
     Ok(found.map_err(segment.error("read"))?.is_some())
-}
-
-/// Searches a part of a file, which may begin inside a batch, for the first batch with a valid CRC
-/// and an offset in `offsets`.
-fn find_intact(
-    file: &DataFile,
-    range: Range<u64>,
-    offsets: Range<i64>,
-) -> io::Result<Option<ScannedBatch>> {
-    // A segment cannot hold higher offsets, and few other bytes look like one in this range.
-    let last = offsets.start.saturating_add(i64::from(i32::MAX)).min(offsets.end);
-    let offsets = offsets.start..last;
-    let mut piece = vec![0; SEQUENTIAL_PIECE_BYTES];
-    let mut position = range.start;
-    while position < range.end {
-        let count = file.read_at(&mut piece, position)?;
-        let bytes = piece.get(..count).unwrap_or_default();
-        for (at, window) in (0_u64..).zip(bytes.windows(MAGIC_POSITION + 1)) {
-            if window.last() != Some(&MAGIC) {
-                continue;
-            }
-            let base_offset = window.first_chunk().copied().map_or(-1, i64::from_be_bytes);
-            if offsets.contains(&base_offset)
-                && let Some(batch) = intact_at(file, position + at, range.end)?
-            {
-                return Ok(Some(batch));
-            }
-        }
-        if count <= MAGIC_POSITION {
-            break;
-        }
-        // The next piece begins with the bytes that had no whole window in this one.
-        position += (count - MAGIC_POSITION) as u64;
-    }
-    Ok(None)
-}
-
-fn intact_at(file: &DataFile, position: u64, end: u64) -> io::Result<Option<ScannedBatch>> {
-    let mut scan = BatchScan::new(file, position, end, SEQUENTIAL_PIECE_BYTES);
-    match scan.next_batch() {
-        Ok(Some(batch)) if scan.has_right_crc(&batch)? => Ok(Some(batch)),
-        Ok(_) | Err(ScanError::Invalid { .. }) => Ok(None),
-        Err(ScanError::Io(error)) => Err(error),
-    }
 }

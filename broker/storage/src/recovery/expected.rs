@@ -40,6 +40,11 @@ impl Expected {
         Some(self.log.topic_id).filter(|id| !id.is_zero())
     }
 
+    /// Nothing is known of the log from here on.
+    pub(crate) fn end(&self) -> i64 {
+        self.unchanged_until
+    }
+
     /// Makes up for checkpoint files that are missing, damaged or older than the inventory.
     pub(crate) fn complete(&self, options: OpenOptions) -> OpenOptions {
         let KnownLog { log_start_offset, recovery_point, .. } = self.log;

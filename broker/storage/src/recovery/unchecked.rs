@@ -8,8 +8,9 @@ use tracing::warn;
 use super::super::error::StorageError;
 use super::super::segment::Segment;
 use super::damage::Failure;
-use super::{Recovery, note_epoch, unless_full};
+use super::{Recovery, unless_full};
 use crate::disk::files::Syncing;
+use crate::formats::checkpoints::OffsetRange;
 use crate::formats::leader_epochs::LeaderEpochs;
 use crate::log::producers::{ProducerState, SnapshotFiles};
 use crate::segment::batch_scan::{BatchScan, SEQUENTIAL_PIECE_BYTES, ScanError, ScannedBatch};
@@ -76,7 +77,11 @@ impl Recovery<'_> {
             if !is_cut && !self.lost_its_end(&segment, &next)? {
                 unless_full(segment.seal().map_err(segment.error("close the indexes of")))?;
             } else if was_whole && segment.end_offset() <= next.base_offset() {
-                self.fill(&segment, next.base_offset(), epochs)?;
+                let lost = OffsetRange { first: segment.end_offset(), next: next.base_offset() };
+                self.fill(&segment, lost.next, epochs)?;
+                if is_cut && segment.end_offset() == lost.next {
+                    self.note_repairable(lost)?;
+                }
                 unless_full(segment.seal().map_err(segment.error("close the indexes of")))?;
             } else {
                 self.end_log_at(&segment, segments.get(number..).unwrap_or_default())?;
@@ -252,7 +257,7 @@ impl Recovery<'_> {
         producers: &mut ProducerState,
         epochs: &mut LeaderEpochs,
     ) -> Result<(), StorageError> {
-        note_epoch(epochs, &batch.header);
+        self.note_epoch(epochs, segment, batch);
         let aborted = producers.append_scanned(segment, batch)?;
         let interval = self.config.index_interval_bytes;
         let added = segment.state().write().add_batch(&batch.header, batch.position, interval);

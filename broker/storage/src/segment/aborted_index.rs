@@ -108,6 +108,23 @@ impl AbortedIndex {
         Ok(())
     }
 
+    /// What the file has, unless the disk had no room for it.
+    pub(super) fn content(&self) -> Option<Vec<u8>> {
+        (!self.is_behind).then(|| self.entries.iter().flat_map(AbortedEntry::encode).collect())
+    }
+
+    /// Replaces all entries. They are on disk when this returns.
+    pub(super) fn replace(
+        &mut self,
+        file_system: &FileSystem,
+        entries: Vec<AbortedEntry>,
+    ) -> io::Result<()> {
+        let bytes: Vec<u8> = entries.iter().flat_map(AbortedEntry::encode).collect();
+        file_system.write_atomically(&self.path, &bytes)?;
+        (self.entries, self.is_behind) = (entries, false);
+        Ok(())
+    }
+
     /// Writes the entries that the file lacks.
     pub fn complete(&mut self, file_system: &FileSystem) -> io::Result<()> {
         if self.is_behind {

@@ -1,12 +1,14 @@
 //! Reads the batches of a segment file one after another. Recovery, lookups and compaction use it.
 
 use std::io;
+use std::ops::Range;
 
 use bytes::Bytes;
 use ottla_protocol::crc32c;
 use ottla_protocol::record_batch::{BATCH_HEADER_SIZE, BatchHeader, RecordBatch};
 
-use crate::disk::files::DataFile;
+use super::damage::Extent;
+use crate::disk::files::{DataFile, ReadAt};
 use crate::error::StorageError;
 
 /// Read size for finding one batch near an index entry.
@@ -28,6 +30,11 @@ pub(crate) enum ScanError {
 }
 
 impl ScanError {
+    pub(crate) fn damaged(position: u64, offsets: &Range<i64>) -> Self {
+        let what = format!("offsets {} to {} are damaged", offsets.start, offsets.end - 1);
+        Self::Invalid { position, what }
+    }
+
     /// For files whose batches must all be valid.
     pub(crate) fn into_storage_error(self, file: &DataFile) -> StorageError {
         let path = file.path().to_owned();
@@ -54,15 +61,21 @@ pub(crate) struct ScannedBatch {
 }
 
 impl ScannedBatch {
+    pub(crate) fn extent(&self) -> Extent {
+        let offsets = self.header.base_offset..self.header.next_offset();
+        Extent { positions: self.position..self.end(), offsets }
+    }
+
     /// The position after the batch.
     pub(crate) fn end(&self) -> u64 {
         self.position.saturating_add(self.header.size_bytes() as u64)
     }
 }
 
-#[derive(Debug)]
 pub(crate) struct BatchScan<'a> {
-    file: &'a DataFile,
+    file: &'a dyn ReadAt,
+    /// Where the next batch's offsets must lie; see [`BatchScan::in_order`].
+    offsets: Option<Range<i64>>,
     next: u64,
     end: u64,
     piece_bytes: usize,
@@ -73,9 +86,23 @@ pub(crate) struct BatchScan<'a> {
 
 impl<'a> BatchScan<'a> {
     /// `from` must be the start of a batch. `piece_bytes` is the size of each read.
-    pub(crate) fn new(file: &'a DataFile, from: u64, end: u64, piece_bytes: usize) -> Self {
+    pub(crate) fn new(file: &'a dyn ReadAt, from: u64, end: u64, piece_bytes: usize) -> Self {
         let piece_bytes = piece_bytes.max(BATCH_HEADER_SIZE);
-        Self { file, next: from, end, piece_bytes, piece: Vec::new(), piece_position: from }
+        Self {
+            file,
+            offsets: None,
+            next: from,
+            end,
+            piece_bytes,
+            piece: Vec::new(),
+            piece_position: from,
+        }
+    }
+
+    /// A batch is also invalid if it overlaps the one before it or is outside of `offsets`. No CRC
+    /// would show that.
+    pub(crate) fn in_order(self, offsets: Range<i64>) -> Self {
+        Self { offsets: Some(offsets), ..self }
     }
 
     /// Returns fewer bytes only at the end.
@@ -118,6 +145,13 @@ impl<'a> BatchScan<'a> {
                 end - position
             )));
         }
+        if let Some(offsets) = &mut self.offsets {
+            if header.base_offset < offsets.start || header.next_offset() > offsets.end {
+                let offset = header.base_offset;
+                return Err(invalid(format!("a record batch of offset {offset} is out of order")));
+            }
+            offsets.start = header.next_offset();
+        }
         self.next = batch.end();
         Ok(Some(batch))
     }
@@ -128,7 +162,11 @@ impl<'a> BatchScan<'a> {
         let mut crc = 0;
         while position < batch.end() {
             let wanted = usize::try_from(batch.end() - position).unwrap_or(usize::MAX);
-            let bytes = self.bytes(position, wanted.min(SEQUENTIAL_PIECE_BYTES))?;
+            // First the rest of the last read, which would otherwise be read again.
+            let read = self.piece_position..self.piece_position + self.piece.len() as u64;
+            let at_hand = read.contains(&position).then(|| usize::try_from(read.end - position));
+            let length = at_hand.and_then(Result::ok).unwrap_or(SEQUENTIAL_PIECE_BYTES);
+            let bytes = self.bytes(position, wanted.min(length))?;
             if bytes.is_empty() {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }

@@ -24,6 +24,21 @@ struct SealedContent {
     crc: u32,
 }
 
+/// An index at one moment, to be compared with its file.
+pub(super) struct IndexContents<const N: usize> {
+    memory: Option<Vec<[u8; N]>>,
+    written: usize,
+}
+
+impl<const N: usize> IndexContents<N> {
+    /// All entries; `None` if the bytes of the file are not what was written there.
+    pub(super) fn entries(self, file: &[u8]) -> Option<Vec<[u8; N]>> {
+        let in_file = file.as_chunks::<N>().0.get(..self.written)?;
+        let entries = self.memory.unwrap_or_else(|| in_file.to_vec());
+        entries.starts_with(in_file).then_some(entries)
+    }
+}
+
 /// Entries of `N` bytes. `memory` is `None` if all of them are in the file.
 #[derive(Debug)]
 pub struct IndexFile<const N: usize> {
@@ -85,6 +100,10 @@ impl<const N: usize> IndexFile<N> {
             }
         }
         Ok(low)
+    }
+
+    pub(super) fn contents(&self) -> IndexContents<N> {
+        IndexContents { memory: self.memory.clone(), written: self.written }
     }
 
     /// Whether entries may be added.

@@ -7,11 +7,16 @@ use super::batch_scan::ScannedBatch;
 /// Few, since each segment has them. Readers that exceed them use the index.
 const READERS: usize = 3;
 
+/// Of this many lookups of the same batch in a row, one is verified.
+const LOOKUPS_PER_CHECK: u32 = 8;
+
 #[derive(Debug, Default)]
 pub(crate) struct KnownBatches {
     newest_append: Option<ScannedBatch>,
     /// Oldest first.
     read_ends: Vec<ScannedBatch>,
+    /// The position that the last lookups in the index have found, and how many did.
+    looked_up: (u64, u32),
     /// Counts calls of [`KnownBatches::clear`].
     version: u64,
 }
@@ -23,6 +28,18 @@ impl KnownBatches {
         known
             .find(|it| (it.header.base_offset..=it.header.last_offset()).contains(&offset))
             .copied()
+    }
+
+    /// Returns whether the read is due for verification. A consumer that fails at a bad checksum
+    /// tells nobody, but keeps asking for the same offset.
+    pub(crate) fn note_read(&mut self, first: &ScannedBatch) -> bool {
+        if self.find(first.header.base_offset).is_some() {
+            return false;
+        }
+        let (position, count) = self.looked_up;
+        let count = if position == first.position { count.wrapping_add(1) } else { 1 };
+        self.looked_up = (first.position, count);
+        count % LOOKUPS_PER_CHECK == 2
     }
 
     pub(crate) fn note_append(&mut self, first: ScannedBatch) {
@@ -52,7 +69,7 @@ impl KnownBatches {
         self.read_ends.push(next);
     }
 
-    /// The segment was truncated: other batches may take these positions.
+    /// The segment was truncated or repaired: other batches may take these positions.
     pub(crate) fn clear(&mut self) {
         *self = Self { version: self.version + 1, ..Self::default() };
     }

@@ -33,7 +33,7 @@ impl OffsetIndex {
         Ok(Self { base_offset, entries: IndexFile::open(file)? })
     }
 
-    fn decode(&self, entry: [u8; ENTRY_BYTES]) -> OffsetEntry {
+    pub(super) fn decode(&self, entry: [u8; ENTRY_BYTES]) -> OffsetEntry {
         let [a, b, c, d, e, f, g, h] = entry;
         let relative = u32::from_be_bytes([a, b, c, d]);
         OffsetEntry {

@@ -32,7 +32,7 @@ impl TimeIndex {
         Ok(Self { base_offset, entries: IndexFile::open(file)? })
     }
 
-    fn decode(&self, entry: [u8; ENTRY_BYTES]) -> TimeEntry {
+    pub(super) fn decode(&self, entry: [u8; ENTRY_BYTES]) -> TimeEntry {
         let [a, b, c, d, e, f, g, h, i, j, k, l] = entry;
         let relative = u32::from_be_bytes([i, j, k, l]);
         TimeEntry {

@@ -68,9 +68,15 @@ impl TimestampSearch<'_> {
             let entry = lookup().map_err(segment.error("read the index of"))?;
             (u64::from(entry.position), state.size)
         };
-        let invalid = |error: ScanError| error.into_storage_error(segment.file());
+        let invalid = |error| segment.scan_failed(error);
         let mut scan = BatchScan::new(segment.file(), position, size, SEQUENTIAL_PIECE_BYTES);
+        let damage = segment.damage();
         while let Some(batch) = scan.next_batch().map_err(invalid)? {
+            if let Some(known) =
+                damage.iter().find(|known| known.positions.contains(&batch.position))
+            {
+                return Err(invalid(ScanError::damaged(batch.position, &known.offsets)));
+            }
             if batch.header.max_timestamp < timestamp {
                 continue;
             }

@@ -5,6 +5,7 @@ pub(crate) mod deletion;
 mod describe;
 mod elect;
 mod reassign;
+mod scrub;
 mod trim;
 
 use std::ffi::OsString;
@@ -44,6 +45,12 @@ pub(crate) enum TopicsCommand {
     Reassign(reassign::ReassignArguments),
     /// Elect preferred leaders, or any live replica.
     Elect(elect::ElectArguments),
+    /// Check all replicas of topics for damage, and repair it from intact ones.
+    Scrub {
+        /// The topics. The brokers finish a topic's scrub even if this command is interrupted.
+        #[arg(required = true)]
+        topics: Vec<String>,
+    },
     /// Delete topics. Their records stay in the trash for a while.
     Delete(deletion::DeleteTopicsArguments),
     /// List the deleted topics that are in the trash.
@@ -103,6 +110,7 @@ pub(crate) async fn run(context: &Context, command: TopicsCommand) -> anyhow::Re
         TopicsCommand::Reassign(arguments) => reassign::run(output, &admin, &arguments).await,
         TopicsCommand::Elect(arguments) => elect::run(output, &admin, &arguments).await,
         TopicsCommand::Delete(arguments) => deletion::delete(output, &admin, &arguments).await,
+        TopicsCommand::Scrub { topics } => scrub::run(output, &admin, &topics).await,
         TopicsCommand::Deleted => deletion::list(output, &admin).await,
         TopicsCommand::Restore(arguments) => deletion::restore(output, &admin, &arguments).await,
     }

@@ -21,8 +21,14 @@ config_keys! {
         "A disk that does not answer for this long loses its leaders to replicas on healthy disks.";
     Long "log.journal.bytes" = "1073741824", AtLeast(0), ReadOnly, Works:
         "Most disk space for the journal of each log directory, at least 2 MiB; 0 for none.";
+    Long "log.scrub.interval.ms" = "604800000", AtLeast(0), ClusterWide, Works:
+        "Time in which a broker checks all its logs for damage once; 0 for no periodic scrub.";
+    Long "log.scrub.io.max.bytes.per.second" = "33554432", AtLeast(1048576), ClusterWide, Works:
+        "The most that scrubs read from each log directory.";
     Long "log.trash.retention.ms" = "86400000", AtLeast(0), ClusterWide, Works:
         "How long deleted topics and other discarded records stay in the trash; 0 for no trash.";
+    Boolean "log.verify.cold.reads" = "true", Any, ClusterWide, Works:
+        "Verify the checksums of records that are read from the disk rather than the page cache.";
 }
 
 config_keys! {

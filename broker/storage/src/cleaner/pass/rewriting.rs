@@ -13,7 +13,7 @@ use super::super::filter::{Judge, Remains};
 use super::super::transactions::BatchDecision;
 use super::{CleanError, Pass, corrupt};
 use crate::log::writer::ReplacedSegments;
-use crate::segment::batch_scan::{BatchScan, SEQUENTIAL_PIECE_BYTES, ScanError};
+use crate::segment::batch_scan::ScanError;
 
 impl Pass<'_> {
     /// Compacts several segments into one.
@@ -90,7 +90,7 @@ impl Pass<'_> {
         writer: &mut BatchWriter<'_>,
     ) -> Result<(), CleanError> {
         let size = segment.size();
-        let mut scan = BatchScan::new(segment.file(), 0, size, SEQUENTIAL_PIECE_BYTES);
+        let mut scan = segment.scan_from(0);
         let invalid = |error: ScanError| error.into_storage_error(segment.file());
         while let Some(scanned) = scan.next_batch().map_err(invalid)? {
             let batch = self.read(segment, &scanned)?;

@@ -25,7 +25,7 @@ pub enum Reason {
     Truncation { offset: i64, log_start_offset: i64 },
     /// The log continues at `offset`, where its leader has records.
     StartOver { offset: i64 },
-    /// Recovery found the log to be intact up to `valid_until` only.
+    /// Recovery or a scrub found the log to be intact up to `valid_until` only.
     Repair { valid_until: i64 },
     /// The cluster has a tombstone for the topic. `purge` skips the trash.
     TopicDeleted { topic_id: TopicId, purge: bool },

@@ -4,6 +4,7 @@
 //! Writing a snapshot does not fsync it. `LogSync` does that later, for the offsets in `unsynced`.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -78,10 +79,19 @@ impl SnapshotFiles {
         segments: &[Arc<Segment>],
         offset: i64,
     ) -> Result<ProducerState, StorageError> {
-        let snapshot = self.newest_until(offset)?;
+        self.replay_range(segments, offset..i64::MAX)
+    }
+
+    /// [`SnapshotFiles::replay`] from the start of `offsets`, without batches beyond their end.
+    pub(crate) fn replay_range(
+        &mut self,
+        segments: &[Arc<Segment>],
+        offsets: Range<i64>,
+    ) -> Result<ProducerState, StorageError> {
+        let snapshot = self.newest_until(offsets.start)?;
         let mut state = ProducerState::new(snapshot.producers);
         for segment in segments_from(segments, snapshot.offset) {
-            state.replay(segment, snapshot.offset)?;
+            state.replay(segment, snapshot.offset..offsets.end)?;
         }
         Ok(state)
     }

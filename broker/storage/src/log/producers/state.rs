@@ -5,6 +5,7 @@
 //! coordinator has confirmed it (KIP-890, see `verification`).
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -278,14 +279,21 @@ impl ProducerState {
         Ok(self.append(ProducerBatch { header, marker, transaction_version: 0 }))
     }
 
-    /// Records the batches of a segment from offset `from` on.
-    pub fn replay(&mut self, segment: &Segment, from: i64) -> Result<(), StorageError> {
-        let invalid = |error: ScanError| error.into_storage_error(segment.file());
-        let Some(first) = segment.find_batch(from).map_err(invalid)? else { return Ok(()) };
-        let size = segment.size();
-        let mut scan = BatchScan::new(segment.file(), first.position, size, SEQUENTIAL_PIECE_BYTES);
+    /// Records the batches of a segment that end within `offsets`. Fails if one may be damaged.
+    pub fn replay(&mut self, segment: &Segment, offsets: Range<i64>) -> Result<(), StorageError> {
+        if offsets.start.max(segment.base_offset()) >= offsets.end {
+            return Ok(());
+        }
+        let invalid = |error| segment.scan_failed(error);
+        let end = segment.tail_from(offsets.end)?.map_or(u64::MAX, |tail| tail.positions.start);
+        if let Some(known) = segment.damage().first().filter(|known| known.positions.start < end) {
+            return Err(invalid(ScanError::damaged(known.positions.start, &known.offsets)));
+        }
+        let Some(first) = segment.tail_from(offsets.start)? else { return Ok(()) };
+        let (position, end) = (first.positions.start, end.min(first.positions.end));
+        let mut scan = BatchScan::new(segment.file(), position, end, SEQUENTIAL_PIECE_BYTES);
         while let Some(batch) = scan.next_batch().map_err(invalid)? {
-            self.append_scanned(segment, &batch)?;
+            self.append_scanned(segment, &batch).inspect_err(|_| segment.suspect())?;
         }
         Ok(())
     }

@@ -9,8 +9,9 @@ use super::super::segments::segments_from;
 use super::LogWriter;
 use crate::disk::discard::Reason;
 use crate::error::StorageError;
-use crate::formats::checkpoints::{OffsetRange, write_missing_offsets};
+use crate::formats::checkpoints::{MISSING_OFFSETS_FILE, OffsetRange, write_ranges};
 use crate::formats::leader_epochs::LeaderEpochs;
+use crate::log::producers::Producers;
 use crate::log_config::LogConfig;
 
 impl LogWriter {
@@ -60,7 +61,7 @@ impl LogWriter {
                 false => self.reset(offset)?,
             }
             // As long as this file is there, the next start does all of this again.
-            write_missing_offsets(self.folder.file_system(), self.folder.path(), &[])
+            write_ranges(self.folder.file_system(), self.folder.path(), MISSING_OFFSETS_FILE, &[])
         };
         cut().inspect_err(|error| self.folder.dir().fail(error))
     }
@@ -68,6 +69,9 @@ impl LogWriter {
     fn cut_from(&mut self, offset: i64, config: &LogConfig) -> Result<(), StorageError> {
         let offset = self.start_of_batch(offset)?;
         let folder = self.folder.clone();
+        // Before anything changes: damage in the batches that stay fails only this attempt.
+        let producers = self.producers.state_at(offset, &self.segments.list().load_full());
+        let producers = producers.map_err(|error| folder.read_failed(error))?;
         let _outside_journal = folder.leave_journal()?;
         // First stop readers from looking there, and checkpoints from vouching for it.
         self.offsets.truncate(offset);
@@ -76,7 +80,7 @@ impl LogWriter {
             .dir()
             .checkpoints()
             .lower_recovery_point(self.folder.topic_partition(), offset)
-            .and_then(|()| self.cut(offset, config))
+            .and_then(|()| self.cut(offset, producers, config))
             .inspect_err(|error| self.folder.dir().fail(error))
     }
 
@@ -85,27 +89,30 @@ impl LogWriter {
     fn start_of_batch(&self, offset: i64) -> Result<i64, StorageError> {
         let segments = self.segments.list().load_full();
         let Some(segment) = segments_from(&segments, offset).first() else { return Ok(offset) };
-        let batch = segment
-            .find_batch(offset)
-            .map_err(|error| self.folder.read_failed(error.into_storage_error(segment.file())))?;
-        let start = batch.map_or(offset, |batch| batch.header.base_offset.min(offset));
+        let tail = segment.tail_from(offset).map_err(|error| self.folder.read_failed(error))?;
+        let start = tail.map_or(offset, |tail| tail.offsets.start.min(offset));
         Ok(start.max(self.offsets.get().start))
     }
 
-    fn cut(&mut self, offset: i64, config: &LogConfig) -> Result<(), StorageError> {
+    fn cut(
+        &mut self,
+        offset: i64,
+        producers: Producers,
+        config: &LogConfig,
+    ) -> Result<(), StorageError> {
         let (folder, log_start_offset) = (self.folder.clone(), self.offsets.get().start);
         let mut discard = folder.discard(Reason::Truncation { offset, log_start_offset });
         let cut = self.segments.truncate_to(offset, config.index_interval_bytes, &mut discard)?;
         // Only whole batches are cut, so the log may end before `offset`.
         let offset = match cut {
-            Some(cut) if cut.header.base_offset < offset => {
-                cut.header.base_offset.max(self.offsets.get().start)
+            Some(cut) if cut.offsets.start < offset => {
+                cut.offsets.start.max(self.offsets.get().start)
             }
             _ => offset,
         };
         self.offsets.truncate(offset);
         self.epochs.truncate_from_end(offset);
-        self.producers.truncate_and_reload(offset, &self.segments.list().load_full())?;
+        self.producers.truncate(offset, producers)?;
         // Removed segments and snapshots must not come back after a power cut, when the log has
         // grown again.
         self.folder.note_changed_names();

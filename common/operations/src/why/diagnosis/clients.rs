@@ -177,9 +177,8 @@ fn remedy(incident: &IncidentReport) -> (&'static str, Option<String>) {
             topic.as_ref().and_then(|topic| command("configs describe topic {} --all", &[topic])),
         ),
         IncidentKind::Unreadable => (
-            "The leader's log names the file. Check the disk, and restart that broker: it copies \
-             what is damaged from another replica, or else leaves a gap that readers pass over.",
-            topic.as_ref().and_then(|topic| command("topics describe {}", &[topic])),
+            super::impairments::BEYOND_REPAIR,
+            topic.as_ref().and_then(|topic| command("topics scrub {}", &[topic])),
         ),
         _ => ("Check the client's port, security.protocol and request sizes.", None),
     }

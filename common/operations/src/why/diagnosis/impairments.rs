@@ -8,6 +8,9 @@ use crate::why::answer::{Cause, Finding};
 use crate::why::evidence::{Evidence, names};
 use crate::why::words::{brokers, capital, command};
 
+pub(super) const BEYOND_REPAIR: &str = "Copy the damaged file, and check the disk. Then move the \
+    consumers past these offsets, or give the records up by restarting the partition's brokers.";
+
 fn reports(evidence: &Evidence) -> impl Iterator<Item = (i32, &HistoryReport)> {
     let brokers = evidence.brokers.iter().filter(|(id, _)| evidence.depends_on(**id));
     brokers.filter_map(|(id, broker)| Some((*id, broker.history.as_ref()?)))
@@ -44,6 +47,20 @@ pub(super) fn unusable(evidence: &Evidence) -> Option<Finding> {
         let first = hit.first()?;
         let sentence = format!("Broker {id} cannot read its copy of {}.", names(&hit));
         let mut finding = Finding::of(Cause::UnusableReplica, sentence);
+        let damage = report.damage.iter().filter(|damage| damage.topic == first.topic);
+        for damage in damage.clone().take(FACTS_MAX) {
+            finding.now(format!("{}.", damage.sentence(id)));
+        }
+        if damage.clone().any(|damage| damage.is_beyond_repair) {
+            return Some(finding.advise(BEYOND_REPAIR, command("topics scrub {}", &[&first.topic])));
+        }
+        if damage.count() > 0 {
+            let next_step = format!(
+                "Keep the other replicas running: broker {id} repairs its copy from them. Check its \
+                 disk."
+            );
+            return Some(finding.advise(&next_step, command("topics scrub {}", &[&first.topic])));
+        }
         disks::add_warnings(evidence, &|broker| broker == id, &mut finding);
         let next_step = format!("Check the disk of broker {id}. Its /health page has the details.");
         Some(finding.advise(&next_step, command("topics describe {}", &[&first.topic])))

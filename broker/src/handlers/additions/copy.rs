@@ -1,0 +1,23 @@
+//! Supplies batches with which another broker repairs its replica. The sender is in
+//! `replication/background/repairs/copy_request.rs`.
+
+use std::sync::Arc;
+
+use ottla_common::{panics, tasks};
+use ottla_protocol::additions::{COPY_TAG, json_of};
+use ottla_protocol::messages::describe_cluster::DescribeClusterRequest;
+
+use crate::handlers::Served;
+use crate::handlers::shared::context::Context;
+use crate::replication::background::repairs::CopyRequest;
+
+pub(super) fn handle(context: Context, request: &DescribeClusterRequest) -> Served {
+    let Some(asked) = json_of::<CopyRequest>(&request.unknown_tagged_fields, COPY_TAG) else {
+        return super::ordinary(&context, request);
+    };
+    let replicas = Arc::clone(&context.parts.replicas);
+    Served::Later(Box::pin(async move {
+        let answered = tasks::spawn_blocking(move || asked.answer(&replicas)).await;
+        context.reply(panics::propagate(answered).unwrap_or_default())
+    }))
+}

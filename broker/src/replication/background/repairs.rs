@@ -1,0 +1,199 @@
+//! Repairs the replicas in which a read, a scrub or the start has found damage, with batches from
+//! the other replicas. A replica keeps its role meanwhile, unless the controller moves the leader.
+
+mod copy_request;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use ottla_common::clock::wall_time_ms;
+use ottla_common::cluster_tree::TopicAssignment;
+use ottla_common::coordination::client::{Client, CoordinationClientError};
+use ottla_common::shutdown::Shutdown;
+use ottla_common::types::TopicPartition;
+use ottla_common::{panics, tasks};
+use ottla_diagnostics::scrub::DamageReport;
+use ottla_metadata::watcher::ImageHandle;
+use ottla_storage::log::Log;
+use ottla_storage::log::damage::{DamagedRange, Obstacle};
+use ottla_storage::log_manager::LogManager;
+use ottla_storage::repair::{CopiedBatches, WantedBatches};
+use tokio::runtime::Handle;
+use tokio::time::MissedTickBehavior;
+use tracing::warn;
+
+use crate::metrics::Metrics;
+use crate::peers::Peers;
+use crate::replication::partition::Partition;
+use crate::replication::replica_manager::ReplicaManager;
+use crate::replication::rules::repair::{Refusal, awaited_source, sources};
+pub(crate) use copy_request::CopyRequest;
+
+const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(8);
+const CONCURRENT_REPAIRS_MAX: usize = 4;
+
+/// Before the logs are served: those with other replicas wait for the batches that the start has
+/// found damaged. For the others these count as lost.
+pub(crate) async fn await_copies(
+    logs: &LogManager,
+    client: &Client,
+) -> Result<(), CoordinationClientError> {
+    for log in logs.logs().into_iter().filter(|log| log.has_repairable_loss()) {
+        let name = log.topic_partition();
+        let found = client.get(&TopicAssignment::path(&name.topic)).await?;
+        let topic = found.and_then(|(data, _)| TopicAssignment::decode(&data).ok());
+        let topic = topic.filter(|topic| Some(topic.topic_id) == log.topic_id());
+        let number = usize::try_from(name.partition).unwrap_or(usize::MAX);
+        if topic.and_then(|topic| Some(topic.partitions.get(number)?.replicas.len())) > Some(1) {
+            log.await_repair();
+        }
+    }
+    Ok(())
+}
+
+pub(crate) fn damage_of(log: &Log) -> Vec<DamageReport> {
+    let report = |DamagedRange { file, offsets, obstacle }| DamageReport {
+        topic: log.topic_partition().topic.to_string(),
+        partition: log.topic_partition().partition,
+        file: file.display().to_string(),
+        first_offset: offsets.start,
+        last_offset: offsets.end - 1,
+        is_beyond_repair: obstacle.as_ref().is_some_and(|obstacle| obstacle.is_final),
+        obstacle: obstacle.map(|obstacle| obstacle.reason),
+    };
+    log.damage().into_iter().map(report).collect()
+}
+
+/// Whether the log has damage, or may have, at which no repair has failed yet.
+pub(crate) fn has_new_damage(log: &Log) -> bool {
+    log.is_suspect() || log.damage().iter().any(|range| range.obstacle.is_none())
+}
+
+/// The last repair of a replica.
+#[derive(Clone, Copy)]
+struct Attempt {
+    ended: Instant,
+    /// No attempt follows sooner, so that suspicions cannot keep a disk busy.
+    took: Duration,
+    /// Unless there is new damage.
+    pause: Duration,
+}
+
+impl Attempt {
+    fn is_due(self, is_new: bool) -> bool {
+        self.ended.elapsed() >= if is_new { self.took } else { self.took.max(self.pause) }
+    }
+}
+
+pub(crate) struct Repairs {
+    pub peers: Peers,
+    pub image: ImageHandle,
+    pub replicas: Arc<ReplicaManager>,
+    pub metrics: Arc<Metrics>,
+    pub shutdown: Shutdown,
+}
+
+impl Repairs {
+    pub(crate) async fn run(self: Arc<Self>) {
+        let mut attempts: BTreeMap<TopicPartition, Attempt> = BTreeMap::new();
+        let (mut running, mut begun) = (FuturesUnordered::new(), BTreeSet::new());
+        let mut queue: Vec<Arc<Partition>> = Vec::new();
+        let mut looks = tokio::time::interval(LOOK_INTERVAL);
+        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            tokio::select! {
+                () = self.shutdown.stopped() => return,
+                _ = looks.tick(), if queue.is_empty() => {
+                    attempts.retain(|_, last| last.ended.elapsed() < last.took + 2 * RETRY_PAUSE_MAX);
+                    queue = self.due(&attempts);
+                    queue.retain(|partition| !begun.contains(partition.topic_partition()));
+                }
+                Some((name, took)) = running.next() => {
+                    begun.remove(&name);
+                    let pause = attempts.get(&name).map_or(LOOK_INTERVAL, |last| 2 * last.pause);
+                    let pause = pause.min(RETRY_PAUSE_MAX);
+                    attempts.insert(name, Attempt { ended: Instant::now(), took, pause });
+                }
+            }
+            while running.len() < CONCURRENT_REPAIRS_MAX
+                && let Some(partition) = queue.pop()
+            {
+                begun.insert(partition.topic_partition().clone());
+                running.push(Arc::clone(&self).attempt(partition));
+            }
+        }
+    }
+
+    fn due(&self, attempts: &BTreeMap<TopicPartition, Attempt>) -> Vec<Arc<Partition>> {
+        let mut due = self.replicas.all();
+        due.retain(|partition| {
+            let (log, name) = (partition.log().local(), partition.topic_partition());
+            log.needs_repair()
+                && !partition.log().is_stalled()
+                && attempts.get(name).is_none_or(|last| last.is_due(has_new_damage(&log)))
+        });
+        due
+    }
+
+    async fn attempt(self: Arc<Self>, partition: Arc<Partition>) -> (TopicPartition, Duration) {
+        let (name, began) = (partition.topic_partition().clone(), Instant::now());
+        let runtime = Handle::current();
+        panics::propagate(tasks::spawn_blocking(move || self.repair(&partition, &runtime)).await);
+        (name, began.elapsed())
+    }
+
+    fn repair(&self, partition: &Partition, runtime: &Handle) {
+        let log = partition.log().local();
+        let source = |wanted: &WantedBatches| {
+            let request = CopyRequest::new(partition, &log, wanted);
+            runtime.block_on(async {
+                tokio::select! {
+                    biased;
+                    () = self.shutdown.stopped() => Err(passing("the broker is stopping".to_owned())),
+                    copied = self.copy(partition, &request) => copied,
+                }
+            })
+        };
+        let pace = |step| {
+            std::thread::sleep(log.dir().client_delay().pause_after_read(step, Instant::now()));
+            !self.shutdown.is_stopping()
+        };
+        let before = log.damage();
+        self.metrics.repaired_ranges.add(log.repair(&source, &pace, wall_time_ms()) as u64);
+        let is_news = |range: &DamagedRange| range.obstacle.is_some() && !before.contains(range);
+        if let Some(range) = log.damage().into_iter().find(is_news) {
+            warn!("{} {range}", partition.topic_partition());
+        }
+    }
+
+    async fn copy(
+        &self,
+        partition: &Partition,
+        request: &CopyRequest,
+    ) -> Result<CopiedBatches, Obstacle> {
+        let image = self.image.load();
+        let topic = image.topic_by_id(partition.topic_id());
+        let state = topic.and_then(|topic| topic.partition(partition.topic_partition().partition));
+        let state = state.ok_or_else(|| passing("its other replicas are not known".to_owned()))?;
+        let mut refusals = Vec::new();
+        for id in sources(state, self.peers.own_id()) {
+            match request.send(&self.peers, id).await {
+                Ok(copied) => return Ok(copied),
+                Err(refusal) => refusals.push((id, refusal)),
+            }
+        }
+        Err(match awaited_source(state, &refusals, partition.replica().allows_loss()) {
+            None => Obstacle { is_final: true, reason: "no replica has an intact copy".to_owned() },
+            Some((id, Refusal::Absent)) => passing(format!("broker {id} lacks these offsets")),
+            Some((id, _)) => passing(format!("its repair waits for broker {id}")),
+        })
+    }
+}
+
+fn passing(reason: String) -> Obstacle {
+    Obstacle { is_final: false, reason }
+}

@@ -1,0 +1,110 @@
+//! Asks another replica for the batches of a repair, and answers such a request.
+//!
+//! This uses DescribeCluster with tagged fields that Kafka does not have. 10005 has JSON: a
+//! [`CopyRequest`], and in the response a [`CopyReply`]. 10006 in the response has the batches.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use bytes::Bytes;
+use ottla_common::types::{BrokerId, TopicId};
+use ottla_protocol::additions::{COPIED_BATCHES_TAG, COPY_TAG, data_of, json_field, json_of};
+use ottla_protocol::messages::describe_cluster::{DescribeClusterRequest, DescribeClusterResponse};
+use ottla_protocol::wire::UnknownTaggedField;
+use ottla_storage::log::Log;
+use ottla_storage::repair::{CopiedBatches, CopyRefusal, WantedBatches};
+use serde::{Deserialize, Serialize};
+
+use crate::peers::Peers;
+use crate::replication::partition::Partition;
+use crate::replication::replica_manager::ReplicaManager;
+use crate::replication::rules::repair::{Refusal, SharedRecord};
+
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// See [`WantedBatches`].
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct CopyRequest {
+    topic: String,
+    topic_id: TopicId,
+    partition: i32,
+    offsets: Range<i64>,
+    size_bytes: u64,
+    may_have_gaps: bool,
+    shared: SharedRecord,
+}
+
+/// See [`CopiedBatches`].
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum CopyReply {
+    Copied { end_offset: i64, aborted: Vec<i64> },
+    Refused(Refusal),
+}
+
+impl CopyRequest {
+    pub(super) fn new(partition: &Partition, log: &Log, wanted: &WantedBatches) -> Self {
+        let WantedBatches { offsets, size_bytes, may_have_gaps, is_placeholder } = wanted.clone();
+        let epoch_at = |offset| log.leader_epoch_for_offset(offset);
+        Self {
+            topic: partition.topic_partition().topic.to_string(),
+            topic_id: partition.topic_id(),
+            partition: partition.topic_partition().partition,
+            shared: SharedRecord::of(&offsets, is_placeholder, log.log_end_offset(), epoch_at),
+            offsets,
+            size_bytes,
+            may_have_gaps,
+        }
+    }
+
+    pub(super) async fn send(&self, peers: &Peers, to: BrokerId) -> Result<CopiedBatches, Refusal> {
+        let unknown_tagged_fields = vec![json_field(COPY_TAG, self)];
+        let request = DescribeClusterRequest { unknown_tagged_fields, ..Default::default() };
+        let answer = tokio::time::timeout(ANSWER_TIMEOUT, peers.send(to, &request)).await;
+        let Ok(Ok(response)) = answer else { return Err(Refusal::Unavailable) };
+        let fields = &response.unknown_tagged_fields;
+        match (json_of(fields, COPY_TAG), data_of(fields, COPIED_BATCHES_TAG)) {
+            (Some(CopyReply::Copied { end_offset, aborted }), Some(batches)) => {
+                Ok(CopiedBatches { batches: batches.clone(), end_offset, aborted })
+            }
+            (Some(CopyReply::Refused(refusal)), _) => Err(refusal),
+            _ => Err(Refusal::Unavailable),
+        }
+    }
+
+    /// Waits for the disk on the calling thread.
+    pub(crate) fn answer(&self, replicas: &ReplicaManager) -> DescribeClusterResponse {
+        let (reply, data) = match self.copy(replicas) {
+            Ok(CopiedBatches { batches, end_offset, aborted }) => {
+                (CopyReply::Copied { end_offset, aborted }, batches)
+            }
+            Err(refusal) => (CopyReply::Refused(refusal), Bytes::new()),
+        };
+        let batches = UnknownTaggedField { tag: COPIED_BATCHES_TAG, data };
+        let unknown_tagged_fields = vec![json_field(COPY_TAG, &reply), batches];
+        DescribeClusterResponse { unknown_tagged_fields, ..Default::default() }
+    }
+
+    fn copy(&self, replicas: &ReplicaManager) -> Result<CopiedBatches, Refusal> {
+        let held = replicas.partition(&self.topic, self.partition).ok();
+        let held = held.filter(|held| held.topic_id() == self.topic_id && !held.log().is_stalled());
+        let log = held.ok_or(Refusal::Unavailable)?.log().local();
+        let before = log.offsets();
+        if !self.shared.is_in(before.end, |offset| log.leader_epoch_for_offset(offset)) {
+            return Err(Refusal::Absent);
+        }
+        let copied = log.copy_for_repair(&WantedBatches {
+            offsets: self.offsets.clone(),
+            size_bytes: self.size_bytes,
+            may_have_gaps: self.may_have_gaps,
+            is_placeholder: false,
+        });
+        match copied {
+            _ if log.offsets().truncations != before.truncations => Err(Refusal::Unavailable),
+            Ok(copied) => Ok(copied),
+            Err(CopyRefusal::Damaged) => Err(Refusal::Damaged),
+            Err(CopyRefusal::Absent) => Err(Refusal::Absent),
+            Err(CopyRefusal::Failed(_)) => Err(Refusal::Unavailable),
+        }
+    }
+}

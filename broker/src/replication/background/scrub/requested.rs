@@ -1,0 +1,119 @@
+//! The scrubs of single topics that operators have asked for. They take turns, a segment each.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use ottla_common::types::{BrokerId, TopicId, TopicPartition};
+use ottla_diagnostics::scrub::ScrubProgress;
+use ottla_metadata::image::TopicImage;
+use ottla_storage::log_manager::LogManager;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use super::Scrubber;
+
+/// A failing disk gives many partitions the same problem.
+const LISTED_FAILURES_MAX: usize = 10;
+
+type SharedProgress = Arc<Mutex<ScrubProgress>>;
+
+#[derive(Default)]
+pub(crate) struct RequestedScrubs {
+    /// Of each topic's last scrub.
+    progress: Mutex<BTreeMap<TopicId, SharedProgress>>,
+    queue: Mutex<VecDeque<Job>>,
+    queued: Notify,
+}
+
+struct Job {
+    topic_id: TopicId,
+    /// The first one is being checked, before `offset`.
+    replicas: VecDeque<TopicPartition>,
+    offset: i64,
+    progress: SharedProgress,
+}
+
+impl RequestedScrubs {
+    /// Does nothing while a scrub of the topic is running.
+    pub(crate) fn start(&self, topic: &TopicImage, own_id: BrokerId, logs: &LogManager) {
+        let total_bytes = logs.logs_of_topic(&topic.name).iter().map(|log| log.size_bytes()).sum();
+        let mut all = self.progress.lock();
+        if all.get(&topic.id).is_some_and(|last| !last.lock().is_finished) {
+            return;
+        }
+        let held =
+            (0..).zip(&topic.partitions).filter(|(_, state)| state.replicas.contains(&own_id));
+        let replicas = held.map(|(number, _)| TopicPartition::new(topic.name.clone(), number));
+        let progress = Arc::new(Mutex::new(ScrubProgress { total_bytes, ..Default::default() }));
+        all.insert(topic.id, Arc::clone(&progress));
+        let job =
+            Job { topic_id: topic.id, replicas: replicas.collect(), offset: i64::MAX, progress };
+        self.queue.lock().push_back(job);
+        self.queued.notify_one();
+    }
+
+    pub(crate) fn progress(&self, topic_id: TopicId) -> Option<ScrubProgress> {
+        let mut progress = self.progress.lock().get(&topic_id)?.lock().clone();
+        progress.total_bytes = progress.total_bytes.max(progress.checked_bytes);
+        Some(progress)
+    }
+}
+
+pub(super) async fn run(scrubber: Arc<Scrubber>) {
+    let scrubs = &scrubber.requested;
+    loop {
+        let next = scrubs.queue.lock().pop_front();
+        let Some(mut job) = next else {
+            scrubs.progress.lock().retain(|id, _| scrubber.image.load().topic_by_id(*id).is_some());
+            scrubs.queued.notified().await;
+            continue;
+        };
+        let Some(name) = job.replicas.front().cloned() else {
+            job.progress.lock().is_finished = true;
+            continue;
+        };
+        match job.check_segment(&scrubber, &name).await {
+            Ok(Some(offset)) => job.offset = offset,
+            ended => {
+                let failures = &mut job.progress.lock().failures;
+                failures.extend(ended.err().map(|cause| format!("{name}: {cause}")));
+                failures.truncate(LISTED_FAILURES_MAX);
+                job.replicas.pop_front();
+                job.offset = i64::MAX;
+            }
+        }
+        scrubs.queue.lock().push_back(job);
+    }
+}
+
+impl Job {
+    /// Returns the segment's base offset; `None` if the replica has no more.
+    async fn check_segment(
+        &self,
+        scrubber: &Arc<Scrubber>,
+        name: &TopicPartition,
+    ) -> Result<Option<i64>, String> {
+        let log = scrubber.logs.log(name).filter(|log| log.topic_id() == Some(self.topic_id));
+        let log = log.ok_or("its log is offline or has been removed")?;
+        if !log.dir().is_responsive() {
+            return Err("its disk hangs".to_owned());
+        }
+        let (before, shared) = (self.progress.lock().checked_bytes, Arc::clone(&self.progress));
+        let on_read = move |bytes| shared.lock().checked_bytes += bytes;
+        let checked = scrubber.check(&log, self.offset, on_read).await;
+        let mut progress = self.progress.lock();
+        progress.checked_bytes = before;
+        let Some(checked) = checked.map_err(|error| error.to_string())? else {
+            let lost = log.missing_offsets().into_iter();
+            let mut lost =
+                lost.filter(|range| range.first.max(log.local_start_offset()) < range.next);
+            return lost.next().map_or(Ok(None), |lost| {
+                Err(format!("it has lost the offsets {} to {}", lost.first, lost.next - 1))
+            });
+        };
+        progress.checked_bytes += checked.size_bytes;
+        progress.damaged_ranges += checked.damaged_ranges;
+        progress.rebuilt_indexes += usize::from(checked.has_new_indexes);
+        Ok(Some(checked.base_offset))
+    }
+}

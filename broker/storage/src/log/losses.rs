@@ -1,0 +1,193 @@
+//! The records that recovery has found to be lost. An empty batch, a *placeholder*, stands for each
+//! range, and readers pass over it.
+//!
+//! A range that was damaged in the middle of the log is *repairable*. While the log *awaits* its
+//! repair, it counts as damage instead: it is not among the missing offsets, and readers stop there.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bytes::Bytes;
+use ottla_protocol::record_batch::{BatchError, BatchHeader};
+use ottla_protocol::records::{BatchBuilder, BatchOptions};
+use parking_lot::Mutex;
+use tracing::error;
+
+use super::Log;
+use crate::error::StorageError;
+use crate::formats::checkpoints::{
+    DAMAGED_OFFSETS_FILE, MISSING_OFFSETS_FILE, OffsetRange, write_ranges,
+};
+use crate::formats::leader_epochs::LeaderEpochs;
+
+#[derive(Debug)]
+pub(crate) struct Losses {
+    /// Changed under the writer's lock.
+    ranges: Mutex<Ranges>,
+    is_awaiting: AtomicBool,
+}
+
+/// Both are in order, and have no range in common.
+#[derive(Clone, Debug)]
+struct Ranges {
+    missing: Vec<OffsetRange>,
+    repairable: Vec<OffsetRange>,
+}
+
+impl Ranges {
+    fn all(&self) -> Vec<OffsetRange> {
+        let mut all = [&self.missing[..], &self.repairable].concat();
+        all.sort_by_key(|range| range.first);
+        all
+    }
+}
+
+impl Losses {
+    pub(crate) fn new(mut missing: Vec<OffsetRange>, repairable: Vec<OffsetRange>) -> Self {
+        missing.retain(|range| !repairable.contains(range));
+        let ranges = Mutex::new(Ranges { missing, repairable });
+        Self { ranges, is_awaiting: AtomicBool::new(false) }
+    }
+
+    pub(super) fn clear_missing(&self) {
+        self.ranges.lock().missing.clear();
+    }
+}
+
+impl Log {
+    /// Records that the log has lost, in order. An empty range says that it may have lost its end.
+    pub fn missing_offsets(&self) -> Vec<OffsetRange> {
+        let ranges = self.losses.ranges.lock();
+        if self.is_awaiting_repair() { ranges.missing.clone() } else { ranges.all() }
+    }
+
+    /// Whether the log has lost all records that it once had, and has no new ones.
+    pub fn has_lost_all(&self) -> bool {
+        let (missing, offsets) = (self.missing_offsets(), self.offsets());
+        let mut lost = missing.iter().filter(|range| range.first < range.next);
+        lost.any(|range| range.first <= offsets.start && range.next >= offsets.end)
+    }
+
+    /// Truncates a log that lacks records, so that they are fetched from the leader again. The
+    /// records after them go to the trash.
+    ///
+    /// # Errors
+    /// If the disk fails; the directory is offline then.
+    pub fn refetch_missing(&self) -> Result<(), StorageError> {
+        self.give_up_unawaited()?;
+        let mut writer = self.writer()?;
+        writer.refetch_missing(&self.missing_offsets(), &self.config())?;
+        self.losses.clear_missing();
+        Ok(())
+    }
+
+    pub fn has_repairable_loss(&self) -> bool {
+        !self.losses.ranges.lock().repairable.is_empty()
+    }
+
+    /// For a log that has other replicas, before it is served.
+    pub fn await_repair(&self) {
+        self.losses.is_awaiting.store(self.has_repairable_loss(), Ordering::SeqCst);
+    }
+
+    pub(crate) fn is_awaiting_repair(&self) -> bool {
+        self.losses.is_awaiting.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn awaited_offsets(&self) -> Vec<OffsetRange> {
+        if self.is_awaiting_repair() {
+            self.losses.ranges.lock().repairable.clone()
+        } else {
+            Vec::new()
+        }
+    }
+
+    /// Where a reader at `offset` has to stop.
+    pub(super) fn repaired_until(&self, offset: i64) -> Result<i64, StorageError> {
+        match self.awaited_offsets().into_iter().find(|range| range.next > offset) {
+            Some(range) if range.first <= offset => Err(self.awaiting(range)),
+            next => Ok(next.map_or(i64::MAX, |range| range.first)),
+        }
+    }
+
+    /// A lost batch may be the marker of a transaction anywhere before it.
+    pub(super) fn check_transactions_known(&self) -> Result<(), StorageError> {
+        self.awaited_offsets().first().map_or(Ok(()), |range| Err(self.awaiting(*range)))
+    }
+
+    fn awaiting(&self, range: OffsetRange) -> StorageError {
+        let what = format!("offsets {} to {} await their repair", range.first, range.next - 1);
+        StorageError::Corrupt { path: self.folder().to_owned(), what }
+    }
+
+    /// The epochs with which batches must agree. None while an epoch's first batch may be lost.
+    pub(crate) fn certain_epochs(&self) -> LeaderEpochs {
+        if self.is_awaiting_repair() { LeaderEpochs::default() } else { self.epochs.epochs() }
+    }
+
+    /// No replica has these records, so readers may pass over them.
+    pub(crate) fn give_up(&self, lost: OffsetRange) -> Result<(), StorageError> {
+        self.change_losses(|ranges| {
+            ranges.repairable.retain(|range| *range != lost);
+            ranges.missing.push(lost);
+            ranges.missing.sort_by_key(|range| range.first);
+        })?;
+        error!(
+            log = %self.topic_partition(), first = lost.first, last = lost.next - 1,
+            "no replica can supply damaged records: everything else is served"
+        );
+        Ok(())
+    }
+
+    pub(crate) fn give_up_unawaited(&self) -> Result<(), StorageError> {
+        if self.is_awaiting_repair() || !self.has_repairable_loss() {
+            return Ok(());
+        }
+        self.change_losses(|ranges| {
+            *ranges = Ranges { missing: ranges.all(), repairable: Vec::new() };
+        })
+    }
+
+    pub(crate) fn note_repaired(&self, repaired: &[OffsetRange]) -> Result<(), StorageError> {
+        self.change_losses(|ranges| ranges.repairable.retain(|range| !repaired.contains(range)))
+    }
+
+    fn change_losses(&self, change: impl FnOnce(&mut Ranges)) -> Result<(), StorageError> {
+        let _writer = self.writer()?;
+        let mut changed = self.losses.ranges.lock().clone();
+        change(&mut changed);
+        // In this order, a crash in between only repeats the work.
+        let file_system = self.folder.file_system();
+        write_ranges(file_system, self.folder(), MISSING_OFFSETS_FILE, &changed.all())?;
+        write_ranges(file_system, self.folder(), DAMAGED_OFFSETS_FILE, &changed.repairable)?;
+        let mut ranges = self.losses.ranges.lock();
+        self.losses.is_awaiting.fetch_and(!changed.repairable.is_empty(), Ordering::SeqCst);
+        *ranges = changed;
+        Ok(())
+    }
+}
+
+/// With the leader epoch that the lost records were written in.
+pub(crate) fn placeholder(lost: OffsetRange, epochs: &LeaderEpochs) -> Result<Bytes, BatchError> {
+    empty_batch(lost, epochs, BatchOptions::default())
+}
+
+pub(crate) fn empty_batch(
+    offsets: OffsetRange,
+    epochs: &LeaderEpochs,
+    options: BatchOptions,
+) -> Result<Bytes, BatchError> {
+    let latest = epochs.latest().map(|entry| entry.leader_epoch);
+    let partition_leader_epoch = epochs.epoch_for_offset(offsets.first).or(latest).unwrap_or(-1);
+    let options = BatchOptions { base_offset: offsets.first, partition_leader_epoch, ..options };
+    let mut builder = BatchBuilder::new(options);
+    builder.set_last_offset(offsets.next - 1)?;
+    builder.build()
+}
+
+/// A batch that compaction has emptied keeps its timestamp and its producer.
+pub(crate) fn is_placeholder(header: &BatchHeader) -> bool {
+    header.records_count == 0
+        && header.attributes == 0
+        && header.max_timestamp < 0
+        && !header.has_producer_id()
+}

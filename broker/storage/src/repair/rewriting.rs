@@ -1,0 +1,150 @@
+//! Writes a segment anew with other batches in its damaged parts, and swaps it in as compaction
+//! does.
+
+use std::io;
+use std::ops::Range;
+use std::slice;
+use std::sync::Arc;
+
+use ottla_protocol::record_batch::{RecordBatch, TimestampType};
+use ottla_protocol::records::BatchOptions;
+
+use super::Repair;
+use crate::cleaner::batch_writer::BatchWriter;
+use crate::cleaner::progress;
+use crate::disk::files::ReadAt as _;
+use crate::error::StorageError;
+use crate::formats::checkpoints::OffsetRange;
+use crate::log::losses::empty_batch;
+use crate::log::writer::ReplacedSegments;
+use crate::segment::Segment;
+use crate::segment::batch_scan::{BatchScan, ScanError};
+use crate::segment::damage::Extent;
+
+impl Repair<'_> {
+    /// `parts` are in order, and include all damage of the segment.
+    pub(super) fn rewrite(
+        &mut self,
+        segment: &Arc<Segment>,
+        parts: &[Extent],
+    ) -> Result<(), StorageError> {
+        if self.log.cleaning().is_in_progress() {
+            return Ok(());
+        }
+        self.close(segment)?;
+        self.log.flush()?;
+        let written = self.write_repaired(segment, parts);
+        let replaced = written.and_then(|is_whole| Ok(is_whole && self.swap(segment, parts)?));
+        if matches!(replaced, Ok(true)) {
+            parts.iter().for_each(|part| self.note_repaired(part));
+        } else {
+            self.log.log_folder().remove_cleaned(segment.base_offset());
+        }
+        replaced.map(drop)
+    }
+
+    /// Returns `false` if a copy is not available after all.
+    fn write_repaired(
+        &mut self,
+        segment: &Segment,
+        parts: &[Extent],
+    ) -> Result<bool, StorageError> {
+        let (file_system, folder) = (self.log.dir().file_system(), self.log.folder());
+        let created =
+            Segment::create_cleaned(file_system, folder, segment.base_offset(), self.now_ms);
+        let repaired = created.map_err(StorageError::io("create a segment in", folder))?;
+        let mut writer = BatchWriter::new(&repaired, self.log.config().index_interval_bytes);
+        let mut rest = segment.extent();
+        for part in parts {
+            let before = Extent {
+                positions: rest.positions.start..part.positions.start,
+                offsets: rest.offsets.start..part.offsets.start,
+            };
+            self.copy_intact(segment, before, &mut writer)?;
+            let mut offset = part.offsets.start;
+            while offset < part.offsets.end {
+                let Some(patch) = self.fetch(part, offset) else { return Ok(false) };
+                for RecordBatch { header, bytes } in patch.batches {
+                    writer.push(header, bytes)?;
+                }
+                offset = patch.end_offset;
+            }
+            (rest.positions.start, rest.offsets.start) = (part.positions.end, part.offsets.end);
+        }
+        let end_offset = rest.offsets.end;
+        self.copy_intact(segment, rest, &mut writer)?;
+        writer.flush()?;
+        self.pad(&repaired, end_offset, &mut writer)?;
+        let aborted = segment.state().read().aborted.entries().to_vec();
+        aborted.into_iter().try_for_each(|entry| writer.push_aborted(entry))?;
+        let sealed = repaired.seal().and_then(|()| repaired.sync_data());
+        sealed.and_then(|()| repaired.sync_indexes()).map_err(repaired.error("flush"))?;
+        // Retention uses the file's time where records have no timestamps.
+        if let Ok(modified_ms) = file_system.modified_ms(segment.file().path()) {
+            let _ = file_system.set_modified_ms(repaired.file().path(), modified_ms);
+        }
+        Ok(true)
+    }
+
+    fn copy_intact(
+        &self,
+        segment: &Segment,
+        part: Extent,
+        writer: &mut BatchWriter<'_>,
+    ) -> Result<(), StorageError> {
+        let (file, Range { start, end }) = (self.open(segment)?, part.positions);
+        let mut scan = BatchScan::new(&file, start, end, 0).in_order(part.offsets);
+        while let Some(found) = scan.next_batch().map_err(|error| segment.scan_failed(error))? {
+            let mut bytes = vec![0; found.header.size_bytes()];
+            file.read_at(&mut bytes, found.position).map_err(segment.error("read"))?;
+            let batch = RecordBatch { header: found.header, bytes: bytes.into() };
+            if batch.validate().is_err() {
+                let error = ScanError::damaged(found.position, &found.extent().offsets);
+                return Err(segment.scan_failed(error));
+            }
+            writer.push(batch.header, batch.bytes)?;
+        }
+        Ok(())
+    }
+
+    /// Recovery would take a segment that ends earlier than before for one that has lost records.
+    fn pad(
+        &self,
+        repaired: &Segment,
+        end_offset: i64,
+        writer: &mut BatchWriter<'_>,
+    ) -> Result<(), StorageError> {
+        let gap = OffsetRange { first: repaired.end_offset(), next: end_offset };
+        if gap.first >= gap.next || !repaired.state().read().offset_index.can_hold(gap.next - 1) {
+            return Ok(());
+        }
+        // The attribute tells this batch from a placeholder.
+        let timestamp_type = TimestampType::LogAppendTime;
+        let options = BatchOptions { timestamp_type, ..BatchOptions::default() };
+        let built = empty_batch(gap, &self.log.epochs().epochs(), options);
+        let batch = built.and_then(RecordBatch::parse_one).map_err(io::Error::other);
+        let batch = batch.map_err(repaired.error("append to"))?;
+        writer.push(batch.header, batch.bytes)?;
+        writer.flush()
+    }
+
+    /// Returns `false` if the log has changed meanwhile.
+    fn swap(&self, segment: &Arc<Segment>, parts: &[Extent]) -> Result<bool, StorageError> {
+        for damage in segment.damage() {
+            self.keep_in_trash(segment, &damage)?;
+        }
+        if let Some(first) = parts.first().filter(|_| self.log.may_have_gaps()) {
+            // The copy may have values whose tombstones would otherwise expire before them.
+            self.log.lower_cleaned(first.offsets.start);
+            progress::write_cleaner_offsets(&[self.log])?;
+        }
+        let sources = slice::from_ref(segment);
+        self.log.retire_entries_of(sources)?;
+        self.log.writer()?.replace_segments(&ReplacedSegments {
+            sources,
+            truncations: self.truncations,
+            now_ms: self.now_ms,
+            due_ms: self.now_ms.saturating_add(self.log.config().file_delete_delay_ms),
+        })
+    }
+}

@@ -1,0 +1,120 @@
+//! The last step after a placeholder was replaced. Recovery has worked out producers, aborted
+//! transactions and leader epochs without the lost batches, so all of that is done again from there
+//! on. `damaged-offsets` names the range until then, so that a crash repeats this step.
+
+use crate::error::StorageError;
+use crate::formats::checkpoints::OffsetRange;
+use crate::formats::leader_epochs::{EpochEntry, LeaderEpochs};
+use crate::log::Log;
+use crate::log::producers::ProducerState;
+use crate::log::segments::segments_from;
+use crate::segment::Segment;
+use crate::segment::aborted_index::AbortedEntry;
+use crate::segment::batch_scan::ScanError;
+
+/// What the batches of one segment say, as far as they were read.
+#[derive(Default)]
+struct Replayed {
+    position: u64,
+    aborted: Vec<AbortedEntry>,
+    /// Of the repaired batches.
+    epochs: Vec<EpochEntry>,
+}
+
+impl Replayed {
+    fn read_on(
+        &mut self,
+        segment: &Segment,
+        producers: &mut ProducerState,
+        repaired: &[OffsetRange],
+    ) -> Result<(), StorageError> {
+        let invalid = |error| segment.scan_failed(error);
+        if let Some(known) = segment.damage().first() {
+            return Err(invalid(ScanError::damaged(known.positions.start, &known.offsets)));
+        }
+        let mut scan = segment.scan_from(self.position);
+        while let Some(batch) = scan.next_batch().map_err(invalid)? {
+            if !scan.has_right_crc(&batch).map_err(segment.error("read"))? {
+                return Err(invalid(ScanError::damaged(batch.position, &batch.extent().offsets)));
+            }
+            self.aborted.extend(producers.append_scanned(segment, &batch)?);
+            let start_offset = batch.header.base_offset;
+            if repaired.iter().any(|range| (range.first..range.next).contains(&start_offset)) {
+                let leader_epoch = batch.header.partition_leader_epoch;
+                self.epochs.push(EpochEntry { leader_epoch, start_offset });
+            }
+            self.position = batch.end();
+        }
+        Ok(())
+    }
+}
+
+impl Log {
+    /// Ends the wait for the ranges whose placeholders were replaced, truncated or deleted.
+    pub(super) fn settle_placeholders(&self) -> Result<(), StorageError> {
+        let mut gone = Vec::new();
+        for range in self.awaited_offsets() {
+            gone.extend(self.find_placeholder(range)?.is_none().then_some(range));
+        }
+        if let Some(first) = gone.first()
+            && self.replay_from(first.first, &gone)?
+        {
+            self.prepare_checkpoint()?;
+            self.note_repaired(&gone)?;
+        }
+        Ok(())
+    }
+
+    /// Returns `false` if the log has changed meanwhile. Appends wait only for the last batches.
+    fn replay_from(&self, offset: i64, repaired: &[OffsetRange]) -> Result<bool, StorageError> {
+        let mut writer = self.writer()?;
+        let (segments, truncations) = (self.segments().load_full(), self.offsets().truncations);
+        let Some(mut segment) = segments_from(&segments, offset).first().cloned() else {
+            return Ok(true);
+        };
+        let before = writer.producers().state_at(segment.base_offset(), &segments)?;
+        drop((writer, segments));
+        let mut producers = ProducerState::new(before);
+        loop {
+            let mut replayed = Replayed::default();
+            let read = replayed.read_on(&segment, &mut producers, repaired);
+            let mut writer = self.writer()?;
+            if self.offsets().truncations != truncations || !self.has_segment(&segment) {
+                return Ok(false);
+            }
+            read.and_then(|()| replayed.read_on(&segment, &mut producers, repaired))?;
+            let has_changed = segment.state().read().aborted.entries() != replayed.aborted;
+            if has_changed {
+                segment.replace_aborted(replayed.aborted)?;
+            }
+            self.add_epochs(replayed.epochs);
+            producers.transactions().advance_high_watermark(self.high_watermark());
+            let base_offset = segment.base_offset();
+            let next = segments_from(&self.segments().load(), base_offset).get(1).cloned();
+            let inside = base_offset + 1..next.as_ref().map_or(i64::MAX, |next| next.base_offset());
+            writer.producers().snapshots().remove_if(|offset| inside.contains(&offset))?;
+            let Some(next) = next else {
+                let unstable = writer.producers().transactions();
+                unstable.adopt_unreplicated(producers.transactions());
+                writer.producers().truncate(self.log_end_offset(), producers.into_producers())?;
+                unstable.advance_high_watermark(self.high_watermark());
+                return Ok(true);
+            };
+            writer.producers().snapshots().write(next.base_offset(), producers.producers())?;
+            segment = next;
+        }
+    }
+
+    fn add_epochs(&self, mut entries: Vec<EpochEntry>) {
+        let known = self.epochs().epochs();
+        entries
+            .retain(|entry| known.epoch_for_offset(entry.start_offset) < Some(entry.leader_epoch));
+        if !entries.is_empty() {
+            entries.extend(known.entries());
+            entries.sort_by_key(|entry| (entry.start_offset, entry.leader_epoch));
+            let mut epochs = LeaderEpochs::from_entries(entries);
+            epochs.truncate_from_start(self.local_start_offset());
+            self.epochs().replace(epochs);
+        }
+    }
+}

@@ -1,0 +1,110 @@
+//! What is known or suspected of damage in a segment.
+
+use std::ops::Range;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use parking_lot::Mutex;
+
+use super::Segment;
+use super::batch_scan::ScanError;
+use crate::error::StorageError;
+
+/// A part of a segment that begins and ends between batches.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Extent {
+    pub positions: Range<u64>,
+    pub offsets: Range<i64>,
+}
+
+impl Extent {
+    pub(crate) fn size_bytes(&self) -> u64 {
+        self.positions.end - self.positions.start
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct DamageState {
+    /// In order. Changed under the writer's lock.
+    known: Mutex<Vec<Extent>>,
+    /// Spares fetches the lock.
+    is_damaged: AtomicBool,
+    /// A read has failed, and the segment has not been checked since.
+    is_suspect: AtomicBool,
+    /// Reads that begin before this position are verified.
+    distrusted_bytes: AtomicU64,
+    /// See [`Findings::has_own_epochs`](super::verification::Findings::has_own_epochs).
+    has_own_epochs: AtomicBool,
+}
+
+impl Segment {
+    pub(crate) fn damage(&self) -> Vec<Extent> {
+        if self.is_damaged() { self.damage.known.lock().clone() } else { Vec::new() }
+    }
+
+    pub(crate) fn is_damaged(&self) -> bool {
+        self.damage.is_damaged.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn set_damage(&self, damage: Vec<Extent>) {
+        let mut known = self.damage.known.lock();
+        self.damage.is_damaged.store(!damage.is_empty(), Ordering::SeqCst);
+        *known = damage;
+    }
+
+    /// Asks for a check of the whole segment.
+    pub(crate) fn suspect(&self) {
+        self.distrust();
+        self.damage.is_suspect.store(true, Ordering::Release);
+    }
+
+    pub(crate) fn is_suspect(&self) -> bool {
+        self.damage.is_suspect.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn clear_suspicion(&self) {
+        self.damage.is_suspect.store(false, Ordering::Release);
+    }
+
+    /// From now on, reads verify the batches that the segment has at present.
+    pub(crate) fn distrust(&self) {
+        self.damage.distrusted_bytes.fetch_max(self.size(), Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_distrusted(&self, position: u64) -> bool {
+        position < self.damage.distrusted_bytes.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn has_own_epochs(&self) -> bool {
+        self.damage.has_own_epochs.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_own_epochs(&self, has_own_epochs: bool) {
+        self.damage.has_own_epochs.store(has_own_epochs, Ordering::Relaxed);
+    }
+
+    /// The part without known damage in which the offset lies. It may reach beyond the segment.
+    pub(crate) fn intact_around(&self, offset: i64) -> Result<Extent, ScanError> {
+        let mut intact = Extent { positions: 0..u64::MAX, offsets: self.base_offset..i64::MAX };
+        for Extent { positions, offsets } in self.damage() {
+            if offsets.end <= offset {
+                (intact.positions.start, intact.offsets.start) = (positions.end, offsets.end);
+            } else if offset.max(self.base_offset) < offsets.start {
+                (intact.positions.end, intact.offsets.end) = (positions.start, offsets.start);
+                break;
+            } else {
+                return Err(ScanError::damaged(positions.start, &offsets));
+            }
+        }
+        Ok(intact)
+    }
+
+    /// For `map_err`. Invalid bytes that are not known yet make the segment suspect.
+    pub(crate) fn scan_failed(&self, error: ScanError) -> StorageError {
+        if let ScanError::Invalid { position, .. } = &error
+            && !self.damage().iter().any(|known| known.positions.contains(position))
+        {
+            self.suspect();
+        }
+        error.into_storage_error(self.file())
+    }
+}

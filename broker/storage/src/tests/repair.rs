@@ -1,0 +1,325 @@
+//! Scrubs find damage in a log that is in use, and repairs take the batches from a replica.
+
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
+
+use super::compaction::{clean, compacted, contents, end_transaction, producer, put, roll};
+use super::damage::missing;
+use super::recovery::{filled, fixture};
+use super::*;
+use crate::log::damage::Obstacle;
+use crate::log::reader::LogReadError;
+use crate::repair::{CopyRefusal, WantedBatches};
+
+const SECOND: &str = "00000000000000000006.log";
+const ACTIVE: &str = "00000000000000000036.log";
+
+struct Replica {
+    log: Log,
+    fixture: Fixture,
+}
+
+impl Replica {
+    fn filled() -> Self {
+        let fixture = fixture();
+        filled(&fixture);
+        Self { log: fixture.open(), fixture }
+    }
+
+    fn with(config: LogConfig, write: impl Fn(&Log)) -> Self {
+        let fixture = Fixture::new(config);
+        let log = fixture.open();
+        write(&log);
+        Self { log, fixture }
+    }
+
+    fn flip(&self, name: &str, position: usize, bits: u8) {
+        let path = self.fixture.path(name);
+        let byte = std::fs::read(&path).unwrap()[position] ^ bits;
+        let file = std::fs::File::options().write(true).open(path).unwrap();
+        file.write_all_at(&[byte], position as u64).unwrap();
+    }
+
+    /// Changes the last byte of the batch with this offset.
+    fn flip_batch(&self, offset: i64) {
+        let segment = self.log.segment_with(offset).unwrap();
+        let end = segment.find_batch(offset).unwrap().unwrap().end();
+        self.flip(&format!("{:020}.log", segment.base_offset()), end as usize - 1, 1);
+    }
+
+    /// As after a crash of the process, in a partition with other replicas.
+    fn restarted(self) -> Self {
+        let Self { log, fixture } = self;
+        drop(log);
+        let log = fixture.try_open(OpenOptions { is_same_boot: true, ..crashed(0) }).unwrap();
+        log.await_repair();
+        Self { log, fixture }
+    }
+
+    /// Returns the number of damaged ranges and rebuilt indexes.
+    fn scrub(&self) -> usize {
+        let (mut offset, mut found) = (i64::MAX, 0);
+        while let Some(checked) = self.log.scrub_before(offset, &|_| true).unwrap() {
+            found += checked.damaged_ranges + usize::from(checked.has_new_indexes);
+            offset = checked.base_offset;
+        }
+        found
+    }
+
+    fn damage(&self) -> Vec<(i64, i64)> {
+        let ranges = self.log.damage().into_iter().map(|range| range.offsets);
+        ranges.map(|Range { start, end }| (start, end)).collect()
+    }
+
+    /// Twice, since a repaired segment is checked again.
+    fn repair_from(&self, other: &Self) -> usize {
+        let source = |wanted: &WantedBatches| {
+            other.log.copy_for_repair(wanted).map_err(|refusal| Obstacle {
+                is_final: matches!(refusal, CopyRefusal::Damaged),
+                reason: refusal.to_string(),
+            })
+        };
+        (0..2).map(|_| self.log.repair(&source, &|_| true, NOW_MS)).sum()
+    }
+
+    /// Where a fetch ends.
+    fn read(&self, offset: i64) -> Result<i64, LogReadError> {
+        let upper_bound = self.log.log_end_offset();
+        let request =
+            LogReadRequest { offset, max_bytes: 1 << 20, min_one_batch: true, upper_bound };
+        Ok(self.log.read(request)?.next_offset)
+    }
+}
+
+fn batch_bytes() -> usize {
+    idempotent(0, 0, 2).len()
+}
+
+#[test]
+fn any_changed_byte_of_a_header_or_an_index_is_found_and_repaired() {
+    let (own, other) = (Replica::filled(), Replica::filled());
+    let intact = files(own.log.folder());
+    assert_eq!(own.scrub(), 0);
+    let headers = (0..3).flat_map(|number| (0..63).map(move |at| number * batch_bytes() + at));
+    let places = headers
+        .map(|at| (SECOND, at))
+        .chain((0..17).map(|at| (ACTIVE, batch_bytes() + at)))
+        .chain((0..16).map(|at| ("00000000000000000006.index", at)))
+        .chain((0..12).map(|at| ("00000000000000000006.timeindex", at)));
+    for (name, position) in places {
+        for bits in [2, 0x88] {
+            own.flip(name, position, bits);
+            assert_eq!(own.scrub(), 1, "{name}, byte {position}, bits {bits}");
+            own.repair_from(&other);
+            assert_eq!(files(own.log.folder()), intact, "{name}, byte {position}, bits {bits}");
+            assert!(!own.log.needs_repair());
+        }
+    }
+}
+
+#[test]
+fn known_damage_is_not_served_and_the_rest_is() {
+    let (own, other) = (Replica::filled(), Replica::filled());
+    own.flip(SECOND, batch_bytes() + 16, 1);
+    let damaged = std::fs::read(own.fixture.path(SECOND)).unwrap();
+    own.scrub();
+    assert_eq!(own.damage(), [(8, 10)]);
+    assert_eq!([6, 8, 9, 10].map(|offset| own.read(offset).ok()), [Some(8), None, None, Some(12)]);
+    assert_eq!(own.repair_from(&other), 1);
+    let kept = std::fs::read(own.fixture.trashed("00000000000000000008.damaged")).unwrap();
+    assert_eq!(kept, damaged[batch_bytes()..2 * batch_bytes()]);
+}
+
+#[test]
+fn a_reader_that_asks_again_has_its_batches_verified() {
+    let (own, other) = (Replica::filled(), Replica::filled());
+    own.flip_batch(8);
+    assert!(own.read(8).is_ok() && own.read(8).is_err());
+    assert_eq!(own.repair_from(&other), 1);
+}
+
+#[test]
+fn a_batch_with_a_wrong_offset_is_not_taken_for_a_gap() {
+    for (number, bits) in [(0, 4), (0, 1), (1, 8), (1, 1), (1, 64), (2, 8), (2, 1)] {
+        let own = Replica::filled();
+        own.flip(SECOND, number * batch_bytes() + 7, bits);
+        assert!(own.read(6 + 2 * number as i64).is_err(), "batch {number}, bits {bits}");
+    }
+}
+
+#[test]
+fn two_replicas_repair_each_other_and_keep_what_both_have_lost() {
+    let (one, other) = (Replica::filled(), Replica::filled());
+    [6, 20].into_iter().for_each(|offset| one.flip_batch(offset));
+    [8, 20].into_iter().for_each(|offset| other.flip_batch(offset));
+    let lost = || std::fs::read(one.fixture.path("00000000000000000018.log")).unwrap();
+    let before = lost();
+    assert_eq!((one.scrub(), other.scrub()), (2, 2));
+    assert_eq!((one.repair_from(&other), other.repair_from(&one)), (1, 1));
+    assert_eq!([one.damage(), other.damage()], [[(20, 22)]; 2]);
+    assert!(one.log.is_beyond_repair(21));
+    assert_eq!(lost(), before);
+}
+
+#[test]
+fn a_file_that_was_cut_short_gets_its_end_back() {
+    let (own, other) = (Replica::filled(), Replica::filled());
+    let file = std::fs::File::options().write(true).open(own.fixture.path(SECOND)).unwrap();
+    file.set_len(batch_bytes() as u64 + 70).unwrap();
+    own.scrub();
+    own.repair_from(&other);
+    assert_eq!(files(own.log.folder()), files(other.log.folder()));
+}
+
+#[test]
+fn a_truncation_waits_for_the_repair_of_what_stays_and_cuts_other_damage() {
+    let (own, other) = (Replica::filled(), Replica::filled());
+    own.flip(SECOND, 16, 1);
+    assert!(own.log.truncate_to(10).is_err());
+    assert_eq!((own.log.log_end_offset(), own.log.dir().offline_reason()), (40, None));
+    own.repair_from(&other);
+    own.flip(SECOND, 2 * batch_bytes() + 16, 1);
+    own.scrub();
+    own.log.truncate_to(10).unwrap();
+    assert_eq!((offsets_of(&own.log), own.scrub()), ((0..10).collect(), 0));
+}
+
+#[test]
+fn a_log_that_changes_during_a_scrub_raises_no_alarm() {
+    let changes: [fn(&Log); 3] = [
+        |log| {
+            log.truncate_to(3).unwrap();
+            append_in(log, plain(9, NOW_MS), 4).unwrap();
+        },
+        |log| _ = clean(log, NOW_MS),
+        |log| {
+            log.advance_log_start_offset(log.log_end_offset()).unwrap();
+            log.delete_old_segments(NOW_MS).unwrap();
+        },
+    ];
+    for (change, at_read) in changes.into_iter().flat_map(|change| [0, 1, 2].map(|n| (change, n))) {
+        let own = Replica::with(compacted(), |log| {
+            (0..8).for_each(|_| _ = put(log, BatchOptions::default(), &[("a", Some("1"))]));
+            roll(log);
+        });
+        let reads = std::cell::Cell::new(0);
+        let pace = |_| {
+            if reads.replace(reads.get() + 1) == at_read {
+                change(&own.log);
+            }
+            true
+        };
+        let checked = own.log.scrub_before(i64::MAX, &pace).unwrap().unwrap_or_default();
+        assert!(reads.get() > at_read && !checked.has_new_indexes && !own.log.needs_repair());
+    }
+}
+
+/// `a` is deleted, `b` is overwritten, and `x` is aborted.
+fn write_keys(log: &Log) {
+    let none = BatchOptions::default();
+    put(log, none, &[("first", Some("1"))]);
+    put(log, BatchOptions { transactional: true, ..producer(4, 0) }, &[("x", Some("1"))]);
+    put(log, none, &[("a", Some("1")), ("b", Some("1")), ("c", Some("1"))]);
+    end_transaction(log, 4, false);
+    put(log, BatchOptions { transactional: true, ..producer(4, 1) }, &[("y", Some("1"))]);
+    end_transaction(log, 4, true);
+    put(log, none, &[("b", Some("2"))]);
+    roll(log);
+    put(log, none, &[("a", None), ("b", Some("3"))]);
+    roll(log);
+}
+
+#[test]
+fn a_copy_that_is_less_compacted_brings_back_no_deleted_or_aborted_record() {
+    let [own, other] = [(); 2].map(|()| Replica::with(compacted(), write_keys));
+    clean(&own.log, NOW_MS);
+    own.flip_batch(4);
+    own.scrub();
+    assert_eq!(own.repair_from(&other), 1);
+    assert_eq!(contents(&own.log), "first=1@0 a=1@2 b=1@3 c=1@4 y=1@6 a-@9 b=3@10");
+    put(&own.log, BatchOptions::default(), &[("z", Some("1"))]);
+    roll(&own.log);
+    clean(&own.log, NOW_MS + 5000);
+    assert_eq!(contents(&own.log), "first=1@0 c=1@4 y=1@6 a-@9 b=3@10 z=1@11");
+}
+
+#[test]
+fn a_copy_that_is_more_compacted_leaves_no_loss_behind() {
+    let [own, other] = [(); 2].map(|()| Replica::with(compacted(), write_keys));
+    clean(&other.log, NOW_MS);
+    [4, 8].into_iter().for_each(|offset| own.flip_batch(offset));
+    own.scrub();
+    assert_eq!(own.repair_from(&other), 2);
+    let own = own.restarted();
+    assert_eq!(contents(&own.log), "first=1@0 x=1@1 c=1@4 y=1@6 a-@9 b=3@10");
+    assert_eq!((own.scrub(), missing(&own.log)), (0, vec![]));
+}
+
+#[test]
+fn batches_that_a_start_finds_damaged_come_back_with_their_epochs() {
+    let (one, other) = (Replica::filled(), Replica::filled());
+    let (epochs, batches) = (one.log.leader_epochs(), read_all(&one.log, 0));
+    [14, 36].into_iter().for_each(|offset| one.flip_batch(offset));
+    other.flip_batch(22);
+    std::fs::remove_file(one.fixture.path("leader-epoch-checkpoint")).unwrap();
+    let (one, other) = (one.restarted(), other.restarted().restarted());
+    assert_eq!((one.read(12).ok(), one.read(14).ok(), missing(&one.log)), (Some(14), None, vec![]));
+    assert_eq!((one.repair_from(&other), other.repair_from(&one)), (2, 1));
+    for replica in [one, other] {
+        assert_eq!((&replica.log.leader_epochs(), &read_all(&replica.log, 0)), (&epochs, &batches));
+        let log = replica.restarted().log;
+        assert!(!log.needs_repair() && log.missing_offsets().is_empty());
+    }
+}
+
+#[test]
+fn a_start_does_not_believe_a_damaged_epoch() {
+    let own = Replica::filled();
+    let epochs = own.log.leader_epochs();
+    own.flip(SECOND, 13, 1);
+    let own = own.restarted();
+    assert_eq!((own.log.leader_epochs(), own.scrub()), (epochs, 1));
+}
+
+#[test]
+fn a_lost_marker_comes_back_wherever_the_repair_is_interrupted() {
+    use FileOperation::{Remove, Rename, SyncData, Write};
+    let other = Replica::with(LogConfig::default(), write_keys);
+    let aborted = |log: &Log| log.aborted_transactions(0, 11).unwrap();
+    for (operation, suffix) in [
+        (Write, ".log.cleaned"),
+        (Rename, ".index.cleaned"),
+        (Rename, ".log.swap"),
+        (Rename, ".txnindex.tmp"),
+        (SyncData, ".snapshot"),
+        (Remove, "missing-offsets"),
+        (Remove, "damaged-offsets"),
+    ] {
+        let (fixture, faults) = Fixture::with_faults(LogConfig::default());
+        let own = Replica { log: fixture.open(), fixture };
+        write_keys(&own.log);
+        own.flip_batch(5);
+        let own = own.restarted();
+        assert_ne!(aborted(&own.log), aborted(&other.log));
+        (0..2).for_each(|_| faults.fail(operation, suffix, io::ErrorKind::Other));
+        own.repair_from(&other);
+        assert!(own.log.is_damaged(), "{suffix}");
+        faults.rules.lock().clear();
+        let own = own.restarted();
+        own.repair_from(&other);
+        assert_eq!(aborted(&own.log), aborted(&other.log), "{suffix}");
+        assert_eq!(read_all(&own.log, 0), read_all(&other.log, 0), "{suffix}");
+        assert_eq!(own.log.active_producers(), other.log.active_producers(), "{suffix}");
+    }
+}
+
+#[test]
+fn after_a_restart_readers_pass_over_what_no_replica_has() {
+    let [one, other] = [(); 2].map(|()| {
+        let replica = Replica::filled();
+        replica.flip_batch(8);
+        replica.restarted()
+    });
+    assert_eq!(one.repair_from(&other), 0);
+    assert_eq!((one.read(8).ok(), missing(&one.log)), (Some(12), vec![(8, 10)]));
+}

@@ -1,0 +1,222 @@
+//! Running brokers find damage in their logs, and repair it from each other.
+
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use ottla_client::admin::{Admin, NewTopic};
+use ottla_client::producer::{Producer, ProducerOptions};
+use ottla_common::types::{BrokerId, TopicPartition};
+use ottla_operations::health::HealthReport;
+use ottla_operations::scrub::{Scrub, ScrubStatus};
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::fetch::FetchRequest;
+use ottla_protocol::messages::fetch::request::{FetchPartition, FetchTopic};
+use ottla_protocol::record_batch::{BATCH_HEADER_SIZE, batches};
+use ottla_tests::brokers::Brokers;
+
+use super::log_dirs::{TIMEOUT, TOPIC, connect, send, values};
+use super::unusable::{topic_on, until_problems};
+
+/// One in each batch; they fill two segments and a part of a third.
+const RECORDS: usize = 80;
+const VALUE_BYTES: usize = 30_000;
+
+struct Site {
+    brokers: Brokers,
+    admin: Admin,
+    /// All segments of an intact replica, one after another.
+    intact: Vec<u8>,
+}
+
+/// As if on the disk itself: the file keeps its time.
+fn flip(path: &Path, position: usize, bits: u8) {
+    let file = std::fs::File::options().write(true).open(path).unwrap();
+    let modified = file.metadata().unwrap().modified().unwrap();
+    file.write_all_at(&[std::fs::read(path).unwrap()[position] ^ bits], position as u64).unwrap();
+    file.set_modified(modified).unwrap();
+}
+
+impl Site {
+    async fn start(replicas: &[i32]) -> Self {
+        let properties = [("log.scrub.interval.ms", "0")];
+        let brokers = Brokers::start(3, &properties).await.unwrap();
+        let admin = Admin::new(connect(&brokers.bootstrap()).await);
+        let configs = [("segment.bytes".to_owned(), "1048576".to_owned())].into();
+        admin.create_topic(&NewTopic { configs, ..topic_on(TOPIC, replicas) }).await.unwrap();
+        let producer = Producer::new(admin.cluster().clone(), ProducerOptions::default()).unwrap();
+        for number in 0..RECORDS {
+            send(&producer, number, VALUE_BYTES).await.await.unwrap();
+        }
+        let site = Self { brokers, admin, intact: Vec::new() };
+        Self { intact: site.content(1, "log"), ..site }
+    }
+
+    fn files(&self, id: i32, extension: &str) -> Vec<PathBuf> {
+        let entries = std::fs::read_dir(self.brokers.folder(id).join(format!("0/{TOPIC}-0")));
+        let mut paths: Vec<_> = entries.into_iter().flatten().map(|e| e.unwrap().path()).collect();
+        paths.retain(|path| path.extension().is_some_and(|found| found == extension));
+        paths.sort();
+        paths
+    }
+
+    fn content(&self, id: i32, extension: &str) -> Vec<u8> {
+        let files = self.files(id, extension).into_iter();
+        files.filter_map(|path| std::fs::read(path).ok()).collect::<Vec<_>>().concat()
+    }
+
+    /// Changes a byte of the batch with this offset.
+    fn damage(&self, id: i32, offset: usize, within: usize, bits: u8) {
+        let earlier = batches(self.intact.clone().into()).flatten().take(offset);
+        let mut position = earlier.map(|batch| batch.bytes.len()).sum::<usize>() + within;
+        for path in self.files(id, "log") {
+            let length = usize::try_from(path.metadata().unwrap().len()).unwrap();
+            if position < length {
+                return flip(&path, position, bits);
+            }
+            position -= length;
+        }
+        panic!("broker {id} lacks offset {offset}");
+    }
+
+    async fn scrub(&self) -> ScrubStatus {
+        let mut scrub = Scrub::of(self.admin.cluster(), TOPIC).await.unwrap();
+        let deadline = Instant::now() + TIMEOUT;
+        loop {
+            let status = scrub.poll().await;
+            if status.is_finished {
+                return status;
+            }
+            assert!(Instant::now() < deadline, "{status:?}");
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    }
+
+    async fn until(&self, what: &str, is_met: impl Fn() -> bool) {
+        let deadline = Instant::now() + TIMEOUT;
+        while !is_met() {
+            assert!(Instant::now() < deadline, "timed out waiting for {what}");
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    }
+
+    async fn stop_when_intact(self) {
+        self.until("repairs", || (1..=3).all(|id| self.content(id, "log") == self.intact)).await;
+        let admin = Admin::new(connect(&self.brokers.bootstrap()).await);
+        until_problems(&admin, &[]).await;
+        assert_eq!(values(admin.cluster(), RECORDS).await, (0..RECORDS).collect::<Vec<_>>());
+        self.brokers.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_scrub_repairs_random_damage_on_all_replicas() {
+    let site = Site::start(&[1, 2, 3]).await;
+    let status = site.scrub().await;
+    assert_eq!((status.damaged_ranges, status.rebuilt_indexes, status.problems.len()), (0, 0, 0));
+    assert_eq!(status.checked_bytes, 3 * site.intact.len() as u64);
+    for seed in 0..4 {
+        let mut random = fastrand::Rng::with_seed(seed);
+        let mut offsets: Vec<usize> = (0..RECORDS).collect();
+        random.shuffle(&mut offsets);
+        let mut indexes = Vec::new();
+        for (id, offsets) in (1..=3).zip(offsets.chunks(6)) {
+            // A CRC covers all but the first 17 bytes.
+            for (offset, reach) in
+                offsets.iter().zip([17, BATCH_HEADER_SIZE, VALUE_BYTES].repeat(2))
+            {
+                site.damage(id, *offset, random.usize(..reach), random.u8(1..));
+            }
+            for extension in ["index", "timeindex"] {
+                let path = site.files(id, extension).remove(random.usize(..2));
+                let before = std::fs::read(&path).unwrap();
+                flip(&path, random.usize(..before.len()), random.u8(1..));
+                indexes.push((path, before));
+            }
+        }
+        assert_eq!(site.scrub().await.problems, [""; 0], "seed {seed}");
+        assert!((1..=3).all(|id| site.content(id, "log") == site.intact), "seed {seed}");
+        for (path, before) in indexes {
+            assert_eq!(std::fs::read(&path).unwrap(), before, "seed {seed}, {}", path.display());
+        }
+    }
+    site.stop_when_intact().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn damage_at_one_offset_everywhere_is_reported_and_kept() {
+    let site = Site::start(&[1, 2, 3]).await;
+    (1..=3).for_each(|id| site.damage(id, 7, 100, 1));
+    let damaged = site.content(1, "log");
+    let problems = site.scrub().await.problems;
+    let health = HealthReport::read(&site.admin, 3).await.problems;
+    assert_eq!(health.iter().map(ToString::to_string).collect::<Vec<_>>(), problems);
+    for id in 1..=3 {
+        let file = site.files(id, "log").remove(0);
+        let words = format!("offsets 7 to 7 in {}; no replica has an intact copy", file.display());
+        assert!(problems.iter().any(|problem| problem.ends_with(&words)), "{problems:?}");
+        assert!(site.content(id, "log") == damaged);
+    }
+    for (fetch_offset, code) in [(6, ErrorCode::None), (7, ErrorCode::CorruptMessage)] {
+        let wanted =
+            FetchPartition { fetch_offset, partition_max_bytes: 1 << 20, ..Default::default() };
+        let topic =
+            FetchTopic { topic: TOPIC.into(), partitions: vec![wanted], ..Default::default() };
+        let request =
+            FetchRequest { max_bytes: 1 << 20, topics: vec![topic], ..Default::default() };
+        let response = site.brokers.client(1).await.unwrap().call(12, &request).await.unwrap();
+        let data = &response.responses[0].partitions[0];
+        assert_eq!(data.error_code, code.code());
+        assert!(data.records.as_ref().map_or(0, |records| records.len()) < 2 * VALUE_BYTES);
+    }
+    // One copy comes back, as from a backup.
+    site.damage(2, 7, 100, 1);
+    site.stop_when_intact().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_replica_makes_its_leader_find_the_damage_and_copies_none() {
+    let site = Site::start(&[1, 2]).await;
+    // In each segment: a value, an offset that falls, and an epoch that falls.
+    for (offset, within, bits) in [(5, 100, 1), (50, 7, 32), (75, 12, 128)] {
+        site.damage(1, offset, within, bits);
+    }
+    let plan = [(TopicPartition::new(TOPIC, 0), Some((1..=3).map(BrokerId).collect()))].into();
+    site.admin.alter_partition_reassignments(&plan).await.unwrap().remove(0).1.unwrap();
+    site.until("the new replica", || site.content(3, "log") == site.intact).await;
+    // The leader may have handed over before the rest was read.
+    site.scrub().await;
+    site.stop_when_intact().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn brokers_that_all_start_with_damage_lose_nothing() {
+    let mut site = Site::start(&[1, 2, 3]).await;
+    for (id, offset) in [(1, 5), (2, 33), (3, 75)] {
+        site.brokers.stop_broker(id).await.unwrap();
+        site.damage(id, offset, 100, 1);
+        for path in site.files(id, "index") {
+            std::fs::remove_file(path).unwrap();
+        }
+    }
+    for id in 1..=3 {
+        site.brokers.start_broker(id).await.unwrap();
+    }
+    site.stop_when_intact().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_periodic_scrub_continues_where_it_was_and_repairs_unasked() {
+    let mut site = Site::start(&[1, 2, 3]).await;
+    site.brokers.stop_broker(3).await.unwrap();
+    [5, 40].into_iter().for_each(|offset| site.damage(3, offset, 100, 1));
+    let checkpoint = site.brokers.folder(3).join("0/scrub-offset-checkpoint");
+    std::fs::write(&checkpoint, format!("0\n1\n{TOPIC} 0 1\n")).unwrap();
+    site.brokers.set_property("log.scrub.interval.ms", Some("8000"));
+    site.brokers.start_broker(3).await.unwrap();
+    site.until("a repair", || site.brokers.broker(3).parts().metrics.repaired_ranges.get() > 0)
+        .await;
+    let oldest = std::fs::read(&site.files(3, "log")[0]).unwrap();
+    assert!(site.intact.starts_with(&oldest), "a new round would reach the oldest segment last");
+    site.stop_when_intact().await;
+}
