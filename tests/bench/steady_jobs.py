@@ -32,6 +32,13 @@ def stored_gb(target: Target, topic: str) -> float:
     return sum(map(os.path.getsize, segments(target, topic))) / 1e9
 
 
+def drop_from_cache(target: Target, topic: str) -> None:
+    os.sync()
+    for path in segments(target, topic):
+        with open(path) as file:
+            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+
+
 def expect(holds: object, what: str) -> None:
     if not holds:
         raise Failed(f"the load ended before {what}: give it more --seconds")
@@ -163,10 +170,7 @@ class Deletion(WithBacklog):
 class ColdReader(WithBacklog):
     def prepare(self, target: Target) -> None:
         super().prepare(target)
-        os.sync()
-        for path in segments(target, "backlog"):
-            with open(path) as file:
-                os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+        drop_from_cache(target, "backlog")
 
     def begin(self, target: Target, topic: str) -> None:
         target.run("bench", "consume", "backlog", "--no-check")
@@ -182,6 +186,25 @@ class CatchUp(ColdReader):
 
     def begin(self, target: Target, topic: str) -> None:
         target.run("topics", "alter", "backlog", "--replication-factor", 2)
+
+
+class Scrub(Job):
+    """Scrubs the logs that take the load, again and again, at the default rate limit."""
+
+    @contextlib.contextmanager
+    def running(self, target: Target, topic: str) -> Iterator[None]:
+        target.run("configs", "set", "broker", "default", "log.scrub.interval.ms=1000")
+        before, began = read_bytes(), time.monotonic()
+        yield
+        megabytes = (read_bytes() - before) / 1e6 / (time.monotonic() - began)
+        print(f"the scrub read {megabytes:.0f} MB/s")
+        expect(megabytes > 5, "the scrub was under way")
+
+
+def read_bytes() -> int:
+    """From all disks of the machine."""
+    with open("/proc/vmstat") as file:
+        return 1024 * int(dict(line.split() for line in file)["pgpgin"])
 
 
 class Compaction(Job):
@@ -206,4 +229,4 @@ class Compaction(Job):
 
 JOBS = {
     "none": Job, "rolls": Rolls, "checkpoints": Checkpoints, "retention": Retention, "deletion": Deletion,
-    "compaction": Compaction, "cold-reader": ColdReader, "catch-up": CatchUp, "everything": Everything}
+    "compaction": Compaction, "cold-reader": ColdReader, "catch-up": CatchUp, "scrub": Scrub, "everything": Everything}

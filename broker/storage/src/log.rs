@@ -500,7 +500,11 @@ impl Log {
     /// # Errors
     /// If the disk fails; the directory is offline then.
     pub fn truncate_to(&self, offset: i64) -> Result<(), StorageError> {
-        self.writer()?.truncate_to(offset, &self.config())
+        let mut writer = self.writer()?;
+        match self.damage_across(offset) {
+            Some(kept) => self.truncate_within_damage(&mut writer, kept),
+            None => writer.truncate_to(offset, &self.config()),
+        }
     }
 
     /// Deletes all records. The next one gets `offset`.

@@ -377,13 +377,14 @@ impl Recovery<'_> {
     /// does not count against the checked file, nor if the next batch has a lower one.
     fn note_epoch(&self, epochs: &mut LeaderEpochs, segment: &Segment, batch: &ScannedBatch) {
         let BatchHeader { partition_leader_epoch: leader_epoch, base_offset, .. } = batch.header;
-        let latest = epochs.latest().map_or(-1, |latest| latest.leader_epoch);
-        if leader_epoch <= latest || base_offset < self.epochs_checked_until.get() {
+        let latest = epochs.latest().map(|latest| latest.leader_epoch);
+        let known = epochs.epoch_for_offset(base_offset).or(latest).unwrap_or(-1);
+        if leader_epoch <= known || base_offset < self.epochs_checked_until.get() {
             return;
         }
         let mut scan = BatchScan::new(segment.file(), batch.end(), u64::MAX, 0);
         let mut next_epoch = || Some(scan.next_batch().ok()??.header.partition_leader_epoch);
-        let is_lower = |epoch| (latest.max(0)..leader_epoch).contains(&epoch);
+        let is_lower = |epoch| (known.max(0)..leader_epoch).contains(&epoch);
         // If the one after it agrees with this batch, the next one is the damaged one.
         if !next_epoch().is_some_and(is_lower) || next_epoch() == Some(leader_epoch) {
             epochs.assign(leader_epoch, base_offset);

@@ -86,7 +86,10 @@ impl Repair<'_> {
         }
         let mut misfits = Vec::new();
         for damage in segment.damage() {
-            misfits.extend(self.repair_in_place(segment, damage)?);
+            let misfit = self.repair_in_place(segment, damage)?;
+            misfits.extend(
+                misfit.filter(|part| self.lost_of(part).is_some_and(|lost| lost.is_empty())),
+            );
         }
         let left = segment.damage();
         if !left.is_empty() {
@@ -109,7 +112,7 @@ impl Repair<'_> {
             if offsets.contains(&range.first)
                 && !is_damaged
                 && let Some(placeholder) = self.log.find_placeholder(range)?
-                && self.is_available(&placeholder)?
+                && self.give_up_lost(&placeholder)?
             {
                 misfits.push(placeholder);
             }
@@ -198,21 +201,36 @@ impl Repair<'_> {
         }))
     }
 
-    /// Whether other replicas have all that a placeholder stands for. If they never will, the log
-    /// stops waiting for it.
-    fn is_available(&mut self, placeholder: &Extent) -> Result<bool, StorageError> {
-        let Range { start: first, end: next } = placeholder.offsets;
-        let mut offset = first;
-        while offset < next
-            && let Some(patch) = self.fetch(placeholder, offset)
-        {
-            offset = patch.end_offset;
+    /// The offsets of a part that no replica has; `None` if that is not known yet.
+    fn lost_of(&mut self, part: &Extent) -> Option<Vec<OffsetRange>> {
+        let (mut first, mut lost) = (part.offsets.start, Vec::<OffsetRange>::new());
+        while first < part.offsets.end {
+            if let Some(patch) = self.fetch(part, first) {
+                first = patch.end_offset;
+                continue;
+            }
+            let next = self.obstacles.get(&part.offsets.start)?.lost_until?;
+            let next = next.clamp(first + 1, part.offsets.end);
+            match lost.last_mut().filter(|last| last.next == first) {
+                Some(last) => last.next = next,
+                None => lost.push(OffsetRange { first, next }),
+            }
+            first = next;
         }
-        let is_lost = self.obstacles.get(&first).is_some_and(|obstacle| obstacle.is_final);
-        if is_lost && self.log.offsets().truncations == self.truncations {
-            self.log.give_up(OffsetRange { first, next })?;
+        Some(lost)
+    }
+
+    /// Stops waiting for those records of a placeholder that no replica has. Returns whether there
+    /// are others, which can be copied now.
+    fn give_up_lost(&mut self, placeholder: &Extent) -> Result<bool, StorageError> {
+        let Some(lost) = self.lost_of(placeholder) else { return Ok(false) };
+        self.obstacles.remove(&placeholder.offsets.start);
+        let writer = self.log.writer()?;
+        if self.log.offsets().truncations != self.truncations {
+            return Ok(false);
         }
-        Ok(offset == next)
+        lost.iter().try_for_each(|range| self.log.give_up(&writer, *range))?;
+        Ok(lost.iter().all(|range| (range.first..range.next) != placeholder.offsets))
     }
 
     /// Some batches of `damage` from an offset on. Notes the obstacle if there are none.
@@ -266,8 +284,7 @@ impl Repair<'_> {
     fn note_obstacle(&mut self, offsets: Range<i64>, reason: &str) {
         let firsts = self.log.damage().into_iter().map(|range| range.offsets.start);
         for first in firsts.filter(|first| offsets.contains(first)) {
-            let obstacle = || Obstacle { is_final: false, reason: reason.to_owned() };
-            self.obstacles.entry(first).or_insert_with(obstacle);
+            self.obstacles.entry(first).or_insert_with(|| Obstacle::temporary(reason));
         }
     }
 }

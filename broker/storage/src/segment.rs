@@ -340,9 +340,9 @@ impl Segment {
             .in_order(offsets)
     }
 
-    /// Checks that the offset, which no batch has, lies in a gap that compaction has left. A batch
-    /// with a damaged offset leaves one too, but is out of order with its neighbours.
-    pub(crate) fn check_gap(&self, offset: i64) -> Result<(), ScanError> {
+    /// For an offset at which no batch begins. A batch with a damaged offset has that effect too,
+    /// but is out of order with its neighbours.
+    pub(crate) fn check_order_at(&self, offset: i64) -> Result<(), ScanError> {
         let (whole, intact) = (self.extent(), self.intact_around(offset)?);
         if offset >= whole.offsets.end {
             return Ok(());
@@ -452,11 +452,12 @@ impl Segment {
     pub(crate) fn tail_from(&self, offset: i64) -> Result<Option<Extent>, StorageError> {
         let first = match self.find_batch(offset) {
             Ok(batch) => batch.map(|batch| batch.extent()),
-            Err(error) => {
-                let is_meant = |known: &Extent| matches!(error, ScanError::Invalid { position, .. } if position == known.positions.start);
-                let known = self.damage().into_iter().find(is_meant);
+            Err(error @ ScanError::Invalid { position, .. }) => {
+                let known =
+                    self.damage().into_iter().find(|known| known.positions.start == position);
                 Some(known.ok_or_else(|| self.scan_failed(error))?)
             }
+            Err(error) => return Err(self.scan_failed(error)),
         };
         let whole = self.extent();
         Ok(first.map(|first| Extent {

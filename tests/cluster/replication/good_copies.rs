@@ -256,5 +256,5 @@ async fn a_damaged_segment_is_fetched_again() {
     assert_eq!(read.lines().count(), 3000);
     until(|| bytes(&folder(1)) == bytes(&folder(2)), "the damaged segment is replaced").await;
     // This file lists the offsets that a log has lost.
-    assert!(!folder(1).join("missing-offsets").exists());
+    until(|| !folder(1).join("missing-offsets").exists(), "the loss is forgotten").await;
 }

@@ -2,6 +2,8 @@
 
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use ottla_client::admin::{Admin, NewTopic};
@@ -12,7 +14,9 @@ use ottla_operations::scrub::{Scrub, ScrubStatus};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::fetch::FetchRequest;
 use ottla_protocol::messages::fetch::request::{FetchPartition, FetchTopic};
+use ottla_protocol::messages::fetch::response::PartitionData;
 use ottla_protocol::record_batch::{BATCH_HEADER_SIZE, batches};
+use ottla_storage::disk::files::{FaultHook, FileOperation, FileSystem, Verdict};
 use ottla_tests::brokers::Brokers;
 
 use super::log_dirs::{TIMEOUT, TOPIC, connect, send, values};
@@ -77,6 +81,17 @@ impl Site {
             position -= length;
         }
         panic!("broker {id} lacks offset {offset}");
+    }
+
+    async fn fetch(&self, fetch_offset: i64) -> PartitionData {
+        let wanted =
+            FetchPartition { fetch_offset, partition_max_bytes: 1 << 20, ..Default::default() };
+        let topic =
+            FetchTopic { topic: TOPIC.into(), partitions: vec![wanted], ..Default::default() };
+        let request =
+            FetchRequest { max_bytes: 1 << 20, topics: vec![topic], ..Default::default() };
+        let response = self.brokers.client(1).await.unwrap().call(12, &request).await.unwrap();
+        response.responses[0].partitions[0].clone()
     }
 
     async fn scrub(&self) -> ScrubStatus {
@@ -158,14 +173,7 @@ async fn damage_at_one_offset_everywhere_is_reported_and_kept() {
         assert!(site.content(id, "log") == damaged);
     }
     for (fetch_offset, code) in [(6, ErrorCode::None), (7, ErrorCode::CorruptMessage)] {
-        let wanted =
-            FetchPartition { fetch_offset, partition_max_bytes: 1 << 20, ..Default::default() };
-        let topic =
-            FetchTopic { topic: TOPIC.into(), partitions: vec![wanted], ..Default::default() };
-        let request =
-            FetchRequest { max_bytes: 1 << 20, topics: vec![topic], ..Default::default() };
-        let response = site.brokers.client(1).await.unwrap().call(12, &request).await.unwrap();
-        let data = &response.responses[0].partitions[0];
+        let data = site.fetch(fetch_offset).await;
         assert_eq!(data.error_code, code.code());
         assert!(data.records.as_ref().map_or(0, |records| records.len()) < 2 * VALUE_BYTES);
     }
@@ -212,11 +220,46 @@ async fn the_periodic_scrub_continues_where_it_was_and_repairs_unasked() {
     [5, 40].into_iter().for_each(|offset| site.damage(3, offset, 100, 1));
     let checkpoint = site.brokers.folder(3).join("0/scrub-offset-checkpoint");
     std::fs::write(&checkpoint, format!("0\n1\n{TOPIC} 0 1\n")).unwrap();
-    site.brokers.set_property("log.scrub.interval.ms", Some("8000"));
+    site.brokers.set_property("log.scrub.interval.ms", Some("1000"));
+    site.brokers.set_property("log.scrub.io.max.bytes.per.second", Some("1048576"));
     site.brokers.start_broker(3).await.unwrap();
     site.until("a repair", || site.brokers.broker(3).parts().metrics.repaired_ranges.get() > 0)
         .await;
     let oldest = std::fs::read(&site.files(3, "log")[0]).unwrap();
     assert!(site.intact.starts_with(&oldest), "a new round would reach the oldest segment last");
     site.stop_when_intact().await;
+}
+
+/// Lets the next read of a segment miss the page cache.
+#[derive(Debug, Default)]
+struct ColdOnce(AtomicBool);
+
+impl FaultHook for ColdOnce {
+    fn before(&self, operation: FileOperation, path: &Path, _length: usize) -> Verdict {
+        let is_meant =
+            operation == FileOperation::Read && path.ends_with("00000000000000000000.log");
+        if is_meant && self.0.swap(false, Ordering::Relaxed) {
+            return Verdict::Fail(std::io::ErrorKind::WouldBlock.into());
+        }
+        Verdict::Proceed
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn reads_from_the_disk_are_verified_if_that_is_on() {
+    let mut site = Site::start(&[1]).await;
+    site.damage(1, 7, 100, 1);
+    for (verifies, code) in [("false", ErrorCode::None), ("true", ErrorCode::KafkaStorageError)] {
+        let disk = Arc::new(ColdOnce::default());
+        site.brokers.stop_broker(1).await.unwrap();
+        site.brokers.set_property("log.verify.cold.reads", Some(verifies));
+        site.brokers.start_broker_on(1, FileSystem::with_hook(disk.clone())).await.unwrap();
+        let deadline = Instant::now() + TIMEOUT;
+        while site.fetch(40).await.error_code != 0 {
+            assert!(Instant::now() < deadline, "broker 1 does not lead");
+        }
+        disk.0.store(true, Ordering::Relaxed);
+        assert_eq!(site.fetch(5).await.error_code, code.code());
+    }
+    site.brokers.stop().await;
 }

@@ -27,6 +27,7 @@ EXCUSED = {
     "users set, users delete, acls add, acls remove, tokens create, tokens renew, tokens expire, "
     "roles create, roles add, roles remove, roles set, roles delete":
         "needs a cluster with logins; each is one write to the tree, like `quotas set`",
+    "topics scrub": "changes only damaged logs; the periodic scrub runs all week",
     "connectors": "changes Kafka Connect, which is a client of the cluster",
     "transactions abort": "needs a hanging transaction, which fails the week",
     "mirror recopy, mirror reverse, mirror delete": "discards or ends the copy that the week verifies",

@@ -30,6 +30,7 @@ SETTINGS = [
     "group.share.min.heartbeat.interval.ms=1000", "group.share.heartbeat.interval.ms=1000",
     "group.share.min.record.lock.duration.ms=5000", "group.share.record.lock.duration.ms=5000",
     "group.share.delivery.count.limit=10",
+    "log.scrub.interval.ms=20000",
     "remote.log.manager.task.interval.ms=1000", "bucket.delete.delay.ms=30000", f"bucket.object.bytes={1 << 20}",
     f"bucket.cache.bytes={16 << 20}"]
 

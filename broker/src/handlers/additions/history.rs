@@ -111,8 +111,8 @@ fn report(context: &Context, query: &HistoryQuery) -> HistoryReport {
         }));
         report.unusable = asker.unusable();
         for (topic, number) in &report.unusable {
-            let log = replicas.logs().log(&TopicPartition::new(topic.as_str(), *number));
-            report.damage.extend(log.iter().flat_map(|log| damage_of(log)).take(UNUSABLE_MAX));
+            let damage = damage_of(replicas.logs(), &TopicPartition::new(topic.as_str(), *number));
+            report.damage.extend(damage.into_iter().take(UNUSABLE_MAX));
         }
         let impairments = context.parts.impairments.load();
         report.clock_ahead_ms = impairments.clock_ahead_ms;

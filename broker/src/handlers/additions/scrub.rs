@@ -8,9 +8,6 @@ use ottla_protocol::messages::describe_cluster::{DescribeClusterRequest, Describ
 use crate::handlers::Served;
 use crate::handlers::shared::authorization::{Operation, Resource};
 use crate::handlers::shared::context::Context;
-use crate::replication::background::repairs::{damage_of, has_new_damage};
-
-const LISTED_RANGES_MAX: usize = 100;
 
 pub(super) fn handle(context: &Context, request: &DescribeClusterRequest) -> Served {
     let Some(asked) = json_of(&request.unknown_tagged_fields, SCRUB_TAG) else {
@@ -47,11 +44,5 @@ fn report(
     if asked.starts {
         parts.scrubs.start(topic, parts.broker_id, logs);
     }
-    // First, so that the damage includes all that a finished scrub has found.
-    let progress = parts.scrubs.progress(topic.id);
-    let mut logs = logs.logs_of_topic(&asked.topic);
-    logs.retain(|log| log.needs_repair());
-    let damage = logs.iter().flat_map(|log| damage_of(log)).take(LISTED_RANGES_MAX).collect();
-    let is_repairing = logs.iter().any(|log| log.dir().is_responsive() && has_new_damage(log));
-    Ok(ScrubReport { progress, damage, is_repairing })
+    Ok(parts.scrubs.report(topic, logs))
 }

@@ -55,21 +55,21 @@ pub(crate) async fn await_copies(
     Ok(())
 }
 
-pub(crate) fn damage_of(log: &Log) -> Vec<DamageReport> {
+pub(crate) fn damage_of(logs: &LogManager, name: &TopicPartition) -> Vec<DamageReport> {
     let report = |DamagedRange { file, offsets, obstacle }| DamageReport {
-        topic: log.topic_partition().topic.to_string(),
-        partition: log.topic_partition().partition,
+        topic: name.topic.to_string(),
+        partition: name.partition,
         file: file.display().to_string(),
         first_offset: offsets.start,
         last_offset: offsets.end - 1,
-        is_beyond_repair: obstacle.as_ref().is_some_and(|obstacle| obstacle.is_final),
+        is_beyond_repair: obstacle.as_ref().is_some_and(|obstacle| obstacle.lost_until.is_some()),
         obstacle: obstacle.map(|obstacle| obstacle.reason),
     };
-    log.damage().into_iter().map(report).collect()
+    logs.log(name).into_iter().flat_map(|log| log.damage()).map(report).collect()
 }
 
 /// Whether the log has damage, or may have, at which no repair has failed yet.
-pub(crate) fn has_new_damage(log: &Log) -> bool {
+pub(super) fn has_new_damage(log: &Log) -> bool {
     log.is_suspect() || log.damage().iter().any(|range| range.obstacle.is_none())
 }
 
@@ -84,6 +84,10 @@ struct Attempt {
 }
 
 impl Attempt {
+    fn is_recent(self) -> bool {
+        self.ended.elapsed() < self.took + 2 * RETRY_PAUSE_MAX
+    }
+
     fn is_due(self, is_new: bool) -> bool {
         self.ended.elapsed() >= if is_new { self.took } else { self.took.max(self.pause) }
     }
@@ -108,7 +112,7 @@ impl Repairs {
             tokio::select! {
                 () = self.shutdown.stopped() => return,
                 _ = looks.tick(), if queue.is_empty() => {
-                    attempts.retain(|_, last| last.ended.elapsed() < last.took + 2 * RETRY_PAUSE_MAX);
+                    attempts.retain(|_, last| last.is_recent());
                     queue = self.due(&attempts);
                     queue.retain(|partition| !begun.contains(partition.topic_partition()));
                 }
@@ -153,7 +157,7 @@ impl Repairs {
             runtime.block_on(async {
                 tokio::select! {
                     biased;
-                    () = self.shutdown.stopped() => Err(passing("the broker is stopping".to_owned())),
+                    () = self.shutdown.stopped() => Err(Obstacle::temporary("the broker stops")),
                     copied = self.copy(partition, &request) => copied,
                 }
             })
@@ -178,22 +182,24 @@ impl Repairs {
         let image = self.image.load();
         let topic = image.topic_by_id(partition.topic_id());
         let state = topic.and_then(|topic| topic.partition(partition.topic_partition().partition));
-        let state = state.ok_or_else(|| passing("its other replicas are not known".to_owned()))?;
-        let mut refusals = Vec::new();
+        let state = state.ok_or_else(|| Obstacle::temporary("its other replicas are not known"))?;
+        let (mut refusals, mut lost) = (Vec::new(), request.offsets.clone());
         for id in sources(state, self.peers.own_id()) {
             match request.send(&self.peers, id).await {
                 Ok(copied) => return Ok(copied),
-                Err(refusal) => refusals.push((id, refusal)),
+                Err(refused) => {
+                    refusals.push((id, refused.reason));
+                    lost.end = lost.end.min(refused.end_offset);
+                }
             }
         }
-        Err(match awaited_source(state, &refusals, partition.replica().allows_loss()) {
-            None => Obstacle { is_final: true, reason: "no replica has an intact copy".to_owned() },
-            Some((id, Refusal::Absent)) => passing(format!("broker {id} lacks these offsets")),
-            Some((id, _)) => passing(format!("its repair waits for broker {id}")),
-        })
+        let awaited = awaited_source(state, &refusals, partition.replica().allows_loss());
+        let reason = match awaited {
+            None if lost == request.offsets => "no replica has an intact copy".to_owned(),
+            None => format!("no replica has an intact copy of {} to {}", lost.start, lost.end - 1),
+            Some((id, Refusal::Absent)) => format!("broker {id} lacks these offsets"),
+            Some((id, _)) => format!("its repair waits for broker {id}"),
+        };
+        Err(Obstacle { lost_until: awaited.is_none().then_some(lost.end), reason })
     }
-}
-
-fn passing(reason: String) -> Obstacle {
-    Obstacle { is_final: false, reason }
 }

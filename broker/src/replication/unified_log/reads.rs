@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use ottla_protocol::error_code::ErrorCode;
-use ottla_protocol::record_batch::{BATCH_HEADER_SIZE, BatchHeader};
+use ottla_protocol::record_batch::{BATCH_HEADER_SIZE, BatchHeader, batches};
 use ottla_protocol::wire::{COPIED_SIZE_MAX, FileRegion, Records};
 use ottla_search::keys::Candidates;
 use ottla_storage::disk::client_delay::JobStep;
@@ -61,7 +61,10 @@ impl UnifiedLog {
                 Records::File(region)
             }
             (Some(region), ReadPurpose::Headers) => headers(log, region)?.into(),
-            (Some(region), _) => log.copy_region(&region)?.into(),
+            (Some(region), ReadPurpose::Fetch(_)) => log.copy_region(&region)?.into(),
+            (Some(region), _) => {
+                copy_in_order(log, &region, found.first_offset..found.next_offset)?.into()
+            }
             // The reader is at the end of the committed records, but more have been appended: flush
             // them, so that they can be committed.
             (None, ReadPurpose::Fetch(_)) if offset < log.log_end_offset() => {
@@ -144,6 +147,26 @@ impl UnifiedLog {
         let all = u128::from(pointer.end_offset.abs_diff(pointer.start_offset));
         u64::try_from(u128::from(pointer.bytes) * count.min(all) / all).unwrap_or(u64::MAX)
     }
+}
+
+/// The broker's own readers check CRCs where it matters, but those do not cover offsets. A wrong
+/// one would stay in the bucket for good.
+fn copy_in_order(
+    log: &Log,
+    region: &FileRegion,
+    offsets: Range<i64>,
+) -> Result<Bytes, StorageError> {
+    let bytes = log.copy_region(region)?;
+    let end = batches(bytes.clone()).try_fold(offsets.start, |end, batch| {
+        let header = batch.ok()?.header;
+        (header.base_offset >= end).then(|| header.next_offset())
+    });
+    if end.is_some_and(|end| end <= offsets.end) {
+        return Ok(bytes);
+    }
+    log.suspect_damage_at(offsets.start);
+    let what = format!("the batches from offset {} on are out of order", offsets.start);
+    Err(StorageError::Corrupt { path: log.folder().to_owned(), what })
 }
 
 fn headers(log: &Log, region: FileRegion) -> Result<Bytes, StorageError> {

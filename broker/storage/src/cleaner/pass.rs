@@ -191,8 +191,7 @@ impl Pass<'_> {
         cleanable: &Cleanable,
         config: &CleanerConfig,
     ) -> Result<Cleaned, CleanError> {
-        // A repair uses the same temporary files, and waits only for a pass that has begun.
-        if self.log.is_damaged() {
+        if self.log.cleaning().is_being_repaired() || self.log.is_damaged() {
             return Err(CleanError::Overtaken);
         }
         self.secure(cleanable.first_uncleanable_offset)?;

@@ -254,7 +254,8 @@ impl Shared {
         };
         let mut view = pass::view(log).ok()?;
         view.last_stable_offset = view.last_stable_offset.min(end_offset);
-        cleanable(&view, &rules, now_ms).filter(|part| is_due(part, &rules))
+        cleanable(&view, &rules, now_ms)
+            .filter(|part| is_due(part, &rules) || log.cleaning().is_requested())
     }
 
     fn clean_one(&self, log: &Log, part: &Cleanable, now_ms: i64) {

@@ -12,6 +12,9 @@ pub(crate) struct CleaningState {
 struct State {
     in_progress: bool,
     is_moving: bool,
+    is_being_repaired: bool,
+    /// A pass is due however little of the log is dirty.
+    is_requested: bool,
     uncleanable: Option<String>,
     /// Why the last pass failed. It is tried again.
     last_error: Option<String>,
@@ -36,7 +39,35 @@ impl KeptTombstones {
         Self { first_expiry_ms: i64::MAX, first_held_offset: i64::MAX, next_pass_ms: 0 };
 }
 
+/// See [`CleaningState::exclude_for_repair`].
+pub(crate) struct RepairGuard<'a>(&'a CleaningState);
+
+impl Drop for RepairGuard<'_> {
+    fn drop(&mut self) {
+        self.0.state.lock().is_being_repaired = false;
+    }
+}
+
 impl CleaningState {
+    /// A repair uses the same temporary files as a pass. `None` while one is running.
+    pub(crate) fn exclude_for_repair(&self) -> Option<RepairGuard<'_>> {
+        let mut state = self.state.lock();
+        state.is_being_repaired = !state.in_progress;
+        state.is_being_repaired.then(|| RepairGuard(self))
+    }
+
+    pub(crate) fn is_being_repaired(&self) -> bool {
+        self.state.lock().is_being_repaired
+    }
+
+    pub(crate) fn request_pass(&self) {
+        self.state.lock().is_requested = true;
+    }
+
+    pub(crate) fn is_requested(&self) -> bool {
+        self.state.lock().is_requested
+    }
+
     /// Whether a pass, one compaction of the log, may begin.
     pub(crate) fn is_available(&self, monotonic_ms: u64) -> bool {
         let state = self.state.lock();
@@ -54,6 +85,7 @@ impl CleaningState {
     pub(crate) fn end(&self, paused_until_ms: Option<u64>) {
         let mut state = self.state.lock();
         state.in_progress = false;
+        state.is_requested &= paused_until_ms.is_some();
         state.paused_until_ms = paused_until_ms.unwrap_or(state.paused_until_ms);
     }
 

@@ -13,9 +13,15 @@ use crate::segment::Segment;
 /// Why a repair has failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Obstacle {
-    /// No replica has the records, so waiting does not help.
-    pub is_final: bool,
+    /// No replica has the wanted records before this offset, so waiting does not help.
+    pub lost_until: Option<i64>,
     pub reason: String,
+}
+
+impl Obstacle {
+    pub fn temporary(reason: impl Into<String>) -> Self {
+        Self { lost_until: None, reason: reason.into() }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -63,10 +69,12 @@ impl Log {
         damage
     }
 
-    /// Whether the offset is damaged here, and on all other replicas too.
+    /// Whether the offset is in damage that no other replica can make up for.
     pub fn is_beyond_repair(&self, offset: i64) -> bool {
         let damaged = self.damage().into_iter().find(|range| range.offsets.contains(&offset));
-        damaged.and_then(|range| range.obstacle).is_some_and(|obstacle| obstacle.is_final)
+        damaged
+            .and_then(|range| range.obstacle)
+            .is_some_and(|obstacle| obstacle.lost_until.is_some())
     }
 
     pub(crate) fn set_obstacles(&self, obstacles: BTreeMap<i64, Obstacle>) {

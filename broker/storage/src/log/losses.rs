@@ -2,8 +2,10 @@
 //! range, and readers pass over it.
 //!
 //! A range that was damaged in the middle of the log is *repairable*. While the log *awaits* its
-//! repair, it counts as damage instead: it is not among the missing offsets, and readers stop there.
+//! repair, it counts as damage instead: it is not listed as missing, and readers stop there.
 
+use std::error::Error;
+use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
@@ -13,6 +15,7 @@ use parking_lot::Mutex;
 use tracing::error;
 
 use super::Log;
+use super::writer::{LogWriter, follower_batches};
 use crate::error::StorageError;
 use crate::formats::checkpoints::{
     DAMAGED_OFFSETS_FILE, MISSING_OFFSETS_FILE, OffsetRange, write_ranges,
@@ -124,10 +127,53 @@ impl Log {
         if self.is_awaiting_repair() { LeaderEpochs::default() } else { self.epochs.epochs() }
     }
 
+    /// The damaged offsets that a truncation to `offset` has to keep, if it splits a range.
+    pub(super) fn damage_across(&self, offset: i64) -> Option<OffsetRange> {
+        let split = self.damage().into_iter().find(|range| range.offsets.contains(&offset))?;
+        let first = split.offsets.start.max(self.local_start_offset());
+        (first < offset).then_some(OffsetRange { first, next: offset })
+    }
+
+    /// Damaged bytes can only be cut as a whole, but their first records may be committed. A log
+    /// that simply ended before those would pass for complete in an election.
+    pub(super) fn truncate_within_damage(
+        &self,
+        writer: &mut LogWriter,
+        kept: OffsetRange,
+    ) -> Result<(), StorageError> {
+        let (config, mut epochs) = (self.config(), self.epochs.epochs());
+        let high_watermark = self.high_watermark();
+        // Earlier damage fails the truncation, and has to do so before anything is noted.
+        writer.producers().state_at(kept.first, &self.segments.load_full())?;
+        self.change_losses(writer, |ranges| {
+            ranges.repairable.retain(|range| range.first < kept.first);
+            ranges.repairable.push(kept);
+        })?;
+        self.await_repair();
+        writer.truncate_to(kept.next, &config)?;
+        let mut fill = || -> Result<(), Box<dyn Error + Send + Sync>> {
+            let batches = follower_batches(placeholder(kept, &epochs)?)?;
+            writer.append_as_follower(&batches, &config, self.segments.active().created_ms())?;
+            Ok(self.segments.active().sync_data()?)
+        };
+        let filled =
+            fill().map_err(io::Error::other).map_err(StorageError::io("truncate", self.folder()));
+        filled.inspect_err(|error| self.dir().fail(error))?;
+        epochs.truncate_from_end(kept.next);
+        self.epochs.replace(epochs);
+        self.set_high_watermark(high_watermark);
+        Ok(())
+    }
+
     /// No replica has these records, so readers may pass over them.
-    pub(crate) fn give_up(&self, lost: OffsetRange) -> Result<(), StorageError> {
-        self.change_losses(|ranges| {
+    pub(crate) fn give_up(
+        &self,
+        writer: &LogWriter,
+        lost: OffsetRange,
+    ) -> Result<(), StorageError> {
+        self.change_losses(writer, |ranges| {
             ranges.repairable.retain(|range| *range != lost);
+            ranges.missing.retain(|range| *range != lost);
             ranges.missing.push(lost);
             ranges.missing.sort_by_key(|range| range.first);
         })?;
@@ -139,20 +185,30 @@ impl Log {
     }
 
     pub(crate) fn give_up_unawaited(&self) -> Result<(), StorageError> {
+        let writer = self.writer()?;
         if self.is_awaiting_repair() || !self.has_repairable_loss() {
             return Ok(());
         }
-        self.change_losses(|ranges| {
+        self.change_losses(&writer, |ranges| {
             *ranges = Ranges { missing: ranges.all(), repairable: Vec::new() };
         })
     }
 
-    pub(crate) fn note_repaired(&self, repaired: &[OffsetRange]) -> Result<(), StorageError> {
-        self.change_losses(|ranges| ranges.repairable.retain(|range| !repaired.contains(range)))
+    pub(crate) fn note_repaired(
+        &self,
+        writer: &LogWriter,
+        repaired: &[OffsetRange],
+    ) -> Result<(), StorageError> {
+        self.change_losses(writer, |ranges| {
+            ranges.repairable.retain(|range| !repaired.contains(range))
+        })
     }
 
-    fn change_losses(&self, change: impl FnOnce(&mut Ranges)) -> Result<(), StorageError> {
-        let _writer = self.writer()?;
+    fn change_losses(
+        &self,
+        _locked: &LogWriter,
+        change: impl FnOnce(&mut Ranges),
+    ) -> Result<(), StorageError> {
         let mut changed = self.losses.ranges.lock().clone();
         change(&mut changed);
         // In this order, a crash in between only repeats the work.

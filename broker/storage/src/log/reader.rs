@@ -109,7 +109,7 @@ pub(crate) fn read(
         let invalid = |error| segment.scan_failed(error);
         let first = segment.find_batch(offset).map_err(invalid)?;
         if first.is_none_or(|first| first.header.base_offset > offset) {
-            segment.check_gap(offset).map_err(invalid)?;
+            segment.check_order_at(offset).map_err(invalid)?;
         }
         let Some(first) = first else { continue };
         if first.header.next_offset() > upper_bound && first.header.base_offset < upper_bound {
@@ -126,6 +126,9 @@ pub(crate) fn read(
         let end = segment.batches_end(&first, request.max_bytes.max(size), upper_bound, version);
         let end = end.map_err(invalid)?;
         if is_verified {
+            if first.header.base_offset < offset {
+                segment.check_order_at(offset).map_err(invalid)?;
+            }
             let offsets = first.header.base_offset..end.next_offset;
             let extent = Extent { positions: first.position..end.position, offsets };
             let epochs = if segment.has_own_epochs() { LeaderEpochs::default() } else { epochs() };

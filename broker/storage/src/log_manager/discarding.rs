@@ -277,7 +277,7 @@ fn closed(log: &Log) -> ClosedLog {
             recovery_point: offsets.recovery_point,
             end_offset: offsets.end,
             bytes: log.size_bytes(),
-            is_whole: log.missing_offsets().is_empty(),
+            is_whole: log.missing_offsets().is_empty() && !log.is_damaged(),
         },
     }
 }

@@ -34,12 +34,11 @@ impl Log {
         if source.has_segment_at(offset) {
             self.close_segment_of(1, now_ms)?;
         }
-        let read = source.read(LogReadRequest {
-            offset,
-            max_bytes,
-            min_one_batch: true,
-            upper_bound: i64::MAX,
-        });
+        // The original is deleted in the end, so no damage may pass.
+        let upper_bound = source.log_end_offset();
+        source.verify_reads_at(offset);
+        let read =
+            source.read(LogReadRequest { offset, max_bytes, min_one_batch: true, upper_bound });
         let region = match read {
             Ok(read) => read.region,
             // Records were deleted or truncated meanwhile. Not 0, so that the caller calls again.
@@ -52,11 +51,7 @@ impl Log {
         };
         let bytes = read_region(&region).map_err(StorageError::io("read", source.folder()))?;
         let size = bytes.len();
-        self.append_as_follower(bytes, now_ms).inspect_err(|error| {
-            if !matches!(error, AppendError::Storage(_)) {
-                source.suspect_damage_at(offset);
-            }
-        })?;
+        self.append_as_follower(bytes, now_ms)?;
         self.set_high_watermark(source.high_watermark());
         // The copy evicts later, where its own segments end. Downloads could not continue a log
         // that starts inside of a segment, and no snapshot would have the producers there.

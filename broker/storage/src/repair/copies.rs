@@ -3,13 +3,13 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use ottla_protocol::record_batch::{BatchHeader, RecordBatch, batches, last_gap_end};
+use ottla_protocol::record_batch::{BatchHeader, RecordBatch, batches};
 
 use super::CopySource;
 use crate::error::StorageError;
 use crate::log::Log;
 use crate::log::damage::Obstacle;
-use crate::log::losses::is_placeholder;
+use crate::log::losses::{is_placeholder, placeholder};
 use crate::log::reader::{self, LogReadRequest, aborted_entries};
 use crate::segment::aborted_index::AbortedEntry;
 use crate::segment::damage::Extent;
@@ -22,8 +22,9 @@ pub struct WantedBatches {
     pub offsets: Range<i64>,
     /// Of the damaged part.
     pub size_bytes: u64,
-    /// The log is compacted, so a copy need not have a record for each offset.
-    pub may_have_gaps: bool,
+    /// Compaction may have removed transactions before this offset without a trace, so the other
+    /// replica has to know whether they were aborted.
+    pub decided_offset: i64,
     /// The log was opened without these batches, so it may not know their leader epochs.
     pub is_placeholder: bool,
 }
@@ -39,8 +40,10 @@ pub struct CopiedBatches {
 
 #[derive(Debug, thiserror::Error)]
 pub enum CopyRefusal {
-    #[error("the first of the records is damaged or lost")]
-    Damaged,
+    #[error("the records before offset {end_offset} are damaged or lost")]
+    Damaged { end_offset: i64 },
+    #[error("the outcome of a transaction is not known yet")]
+    Undecided,
     #[error("the log does not reach the records")]
     Absent,
     #[error(transparent)]
@@ -71,6 +74,10 @@ impl Log {
         let mut lost = self.missing_offsets().into_iter();
         let lost = lost.find(|range| range.first.max(offset) < range.next);
         let upper_bound = lost.map_or(end, |range| range.first.min(end));
+        if let Some(lost) = lost.filter(|range| range.first <= offset) {
+            return Err(CopyRefusal::Damaged { end_offset: lost.next });
+        }
+        let stable_end = if self.is_awaiting_repair() { 0 } else { self.last_stable_offset() };
         self.verify_reads_at(offset);
         let request =
             LogReadRequest { offset, max_bytes: COPY_BYTES, min_one_batch: true, upper_bound };
@@ -81,27 +88,33 @@ impl Log {
             .and_then(|all| if all.region.is_some() { Ok(all) } else { read(first_only) });
         let found = found.map_err(|error| {
             let mut damage = segments.iter().flat_map(|segment| segment.damage());
-            let is_known = damage.any(|known| known.offsets.contains(&offset));
-            if is_known { CopyRefusal::Damaged } else { error.into() }
+            let known = damage.find(|known| known.offsets.contains(&offset));
+            known.map_or(error.into(), |known| CopyRefusal::Damaged {
+                end_offset: known.offsets.end,
+            })
         })?;
         let bytes = found.region.as_ref().map(|region| self.copy_region(region)).transpose()?;
         let mut end_offset =
             bytes.as_ref().map_or(upper_bound, |_| found.next_offset.min(upper_bound));
         let (mut bytes, mut size, mut aborted) = (bytes.unwrap_or_default(), 0, Vec::new());
-        let entries = aborted_entries(&segments, offset, end);
+        let (entries, mut is_undecided) = (aborted_entries(&segments, offset, end), false);
         for RecordBatch { header, .. } in batches(bytes.clone()).flatten() {
+            if is_placeholder(&header) && header.base_offset <= offset {
+                return Err(CopyRefusal::Damaged { end_offset: header.next_offset() });
+            }
             if is_placeholder(&header) || header.base_offset >= end_offset {
                 end_offset = end_offset.min(header.base_offset);
                 break;
             }
             size += header.size_bytes();
+            is_undecided |= header.is_transactional()
+                && (stable_end..wanted.decided_offset).contains(&header.base_offset);
             aborted.extend(is_aborted(&header, &entries).then_some(header.base_offset));
         }
         bytes.truncate(size);
-        let has_gaps = bytes.is_empty() || last_gap_end(bytes.clone(), offset).is_some();
         let is_same = end_offset == end && size as u64 == wanted.size_bytes;
-        if end_offset <= offset || has_gaps && !wanted.may_have_gaps && !is_same {
-            return Err(CopyRefusal::Damaged);
+        if is_undecided && !is_same {
+            return Err(CopyRefusal::Undecided);
         }
         Ok(CopiedBatches { batches: bytes, end_offset, aborted })
     }
@@ -110,7 +123,8 @@ impl Log {
         self.config().cleanup_compact || self.offsets().expired > 0 || self.offsets().cleaned > 0
     }
 
-    /// The first batches for a damaged part. Records before the log's start need no copy.
+    /// The first batches for a damaged part. Records before the log's start need no copy, and
+    /// those that were given up get a placeholder.
     pub(super) fn fetch_patch(
         &self,
         damage: &Extent,
@@ -120,40 +134,49 @@ impl Log {
         if offsets.is_empty() {
             return Ok(Patch { batches: Vec::new(), end_offset: offsets.end });
         }
-        let mut awaited = self.awaited_offsets().into_iter();
-        let wanted = WantedBatches {
-            is_placeholder: awaited
-                .any(|range| range.first < offsets.end && offsets.start < range.next),
-            size_bytes: damage.size_bytes(),
-            may_have_gaps: self.may_have_gaps(),
-            offsets,
-        };
-        let copy = source(&wanted)?;
-        let is_progress =
-            (wanted.offsets.start + 1..=wanted.offsets.end).contains(&copy.end_offset);
-        let checked = checked(&copy, damage.offsets.start).filter(|_| is_progress);
-        let mut batches = checked.ok_or_else(|| Obstacle {
-            is_final: false,
-            reason: "the batches of another replica do not fit".to_owned(),
-        })?;
-        if wanted.may_have_gaps && !wanted.is_placeholder {
-            // Compaction has removed these here with their index entry, so they would pass for
-            // committed. The entry of an open transaction is yet to come.
-            let stable_end = self.last_stable_offset();
-            let own =
-                aborted_entries(&self.segments().load(), wanted.offsets.start, copy.end_offset);
-            batches.retain(|RecordBatch { header, .. }| {
-                !copy.aborted.contains(&header.base_offset)
-                    || header.base_offset >= stable_end
-                    || is_aborted(header, &own)
-            });
+        let mut lost = self.missing_offsets().into_iter();
+        if let Some(lost) = lost.find(|lost| {
+            lost.first == damage.offsets.start
+                && (lost.first + 1..=offsets.end).contains(&lost.next)
+        }) {
+            let batch = placeholder(lost, &self.epochs().epochs()).and_then(RecordBatch::parse_one);
+            let batch = batch.map_err(|error| Obstacle::temporary(error.to_string()))?;
+            return Ok(Patch { batches: vec![batch], end_offset: lost.next });
         }
+        let mut awaited = self.awaited_offsets().into_iter();
+        let is_placeholder =
+            awaited.any(|range| range.first < offsets.end && offsets.start < range.next);
+        // After a placeholder, the aborted transactions are worked out from the batches again.
+        let decided_offset =
+            if self.may_have_gaps() && !is_placeholder { self.last_stable_offset() } else { 0 };
+        let (Range { start, end }, size_bytes) = (offsets.clone(), damage.size_bytes());
+        let copy = source(&WantedBatches { offsets, size_bytes, decided_offset, is_placeholder })?;
+        // The empty batch that ends a rewritten segment has the last offset of a removed batch.
+        let next = self.segment_with(end).and_then(|segment| segment.find_batch(end).ok()?);
+        let removed_end = next.filter(|next| next.header.records_count == 0).map(|_| end + 1);
+        let checked = checked(&copy, damage.offsets.start, removed_end);
+        let checked = checked.filter(|_| (start + 1..=end).contains(&copy.end_offset));
+        let mut batches =
+            checked.ok_or_else(|| Obstacle::temporary("another replica's batches do not fit"))?;
+        // Compaction may have removed aborted batches here with their index entry, without which
+        // they would pass for committed.
+        let own = aborted_entries(&self.segments().load(), start, end);
+        batches.retain(|RecordBatch { header, .. }| {
+            header.base_offset >= decided_offset
+                || !copy.aborted.contains(&header.base_offset)
+                || is_aborted(header, &own)
+        });
         Ok(Patch { batches, end_offset: copy.end_offset })
     }
 }
 
-/// `None` unless all batches are intact and in order from `offset` on.
-fn checked(copy: &CopiedBatches, mut offset: i64) -> Option<Vec<RecordBatch>> {
+/// `None` unless all batches are intact and in order from `offset` on. One that ends at
+/// `removed_end` is left out.
+fn checked(
+    copy: &CopiedBatches,
+    mut offset: i64,
+    removed_end: Option<i64>,
+) -> Option<Vec<RecordBatch>> {
     let (mut rest, mut all) = (copy.batches.clone(), Vec::new());
     while !rest.is_empty() {
         let batch = RecordBatch::split_from(&mut rest).ok()??;
@@ -161,8 +184,7 @@ fn checked(copy: &CopiedBatches, mut offset: i64) -> Option<Vec<RecordBatch>> {
         if batch.header.base_offset >= offset && batch.header.next_offset() <= copy.end_offset {
             offset = batch.header.next_offset();
             all.push(batch);
-        } else if batch.header.records_count > 0 {
-            // Only the empty batch that ends a rewritten segment may span several of this log.
+        } else if Some(batch.header.next_offset()) != removed_end {
             return None;
         }
     }

@@ -28,9 +28,7 @@ impl Repair<'_> {
         segment: &Arc<Segment>,
         parts: &[Extent],
     ) -> Result<(), StorageError> {
-        if self.log.cleaning().is_in_progress() {
-            return Ok(());
-        }
+        let Some(_excluded) = self.log.cleaning().exclude_for_repair() else { return Ok(()) };
         self.close(segment)?;
         self.log.flush()?;
         let written = self.write_repaired(segment, parts);
@@ -114,8 +112,11 @@ impl Repair<'_> {
         end_offset: i64,
         writer: &mut BatchWriter<'_>,
     ) -> Result<(), StorageError> {
-        let gap = OffsetRange { first: repaired.end_offset(), next: end_offset };
-        if gap.first >= gap.next || !repaired.state().read().offset_index.can_hold(gap.next - 1) {
+        // One offset only: a follower's log may end between any two of the removed batches.
+        let gap = OffsetRange { first: end_offset - 1, next: end_offset };
+        if repaired.end_offset() >= end_offset
+            || !repaired.state().read().offset_index.can_hold(gap.first)
+        {
             return Ok(());
         }
         // The attribute tells this batch from a placeholder.
@@ -137,6 +138,9 @@ impl Repair<'_> {
             // The copy may have values whose tombstones would otherwise expire before them.
             self.log.lower_cleaned(first.offsets.start);
             progress::write_cleaner_offsets(&[self.log])?;
+            // One of the logs may also have dropped a marker whose outdated records the other has.
+            self.close(&self.log.segments().active())?;
+            self.log.cleaning().request_pass();
         }
         let sources = slice::from_ref(segment);
         self.log.retire_entries_of(sources)?;

@@ -52,6 +52,7 @@ impl Replayed {
 impl Log {
     /// Ends the wait for the ranges whose placeholders were replaced, truncated or deleted.
     pub(super) fn settle_placeholders(&self) -> Result<(), StorageError> {
+        let truncations = self.writer().map(|_writer| self.offsets().truncations)?;
         let mut gone = Vec::new();
         for range in self.awaited_offsets() {
             gone.extend(self.find_placeholder(range)?.is_none().then_some(range));
@@ -60,7 +61,10 @@ impl Log {
             && self.replay_from(first.first, &gone)?
         {
             self.prepare_checkpoint()?;
-            self.note_repaired(&gone)?;
+            let writer = self.writer()?;
+            if self.offsets().truncations == truncations {
+                self.note_repaired(&writer, &gone)?;
+            }
         }
         Ok(())
     }

@@ -32,6 +32,11 @@ impl Model {
 
 fn check(log: &Log, model: &Model, random: &mut fastrand::Rng) {
     let expected = model.offsets();
+    let mut offset = i64::MAX;
+    while let Some(checked) = log.scrub_before(offset, &|_| true).unwrap() {
+        assert_eq!((checked.damaged_ranges, checked.has_new_indexes), (0, false));
+        offset = checked.base_offset;
+    }
     assert_eq!((log.local_start_offset(), log.log_end_offset()), (model.start, model.end));
     let found = read_all(log, model.start);
     let offsets: Vec<_> =

@@ -10,6 +10,7 @@ use super::*;
 use crate::log::damage::Obstacle;
 use crate::log::reader::LogReadError;
 use crate::repair::{CopyRefusal, WantedBatches};
+use crate::scrub::ScrubPosition;
 
 const SECOND: &str = "00000000000000000006.log";
 const ACTIVE: &str = "00000000000000000036.log";
@@ -50,6 +51,7 @@ impl Replica {
     /// As after a crash of the process, in a partition with other replicas.
     fn restarted(self) -> Self {
         let Self { log, fixture } = self;
+        log.dir().unlock();
         drop(log);
         let log = fixture.try_open(OpenOptions { is_same_boot: true, ..crashed(0) }).unwrap();
         log.await_repair();
@@ -75,7 +77,11 @@ impl Replica {
     fn repair_from(&self, other: &Self) -> usize {
         let source = |wanted: &WantedBatches| {
             other.log.copy_for_repair(wanted).map_err(|refusal| Obstacle {
-                is_final: matches!(refusal, CopyRefusal::Damaged),
+                lost_until: if let CopyRefusal::Damaged { end_offset } = refusal {
+                    Some(end_offset)
+                } else {
+                    None
+                },
                 reason: refusal.to_string(),
             })
         };
@@ -233,8 +239,14 @@ fn write_keys(log: &Log) {
 fn a_copy_that_is_less_compacted_brings_back_no_deleted_or_aborted_record() {
     let [own, other] = [(); 2].map(|()| Replica::with(compacted(), write_keys));
     clean(&own.log, NOW_MS);
+    // The second pass drops the aborted transaction from the index.
+    own.log.lower_cleaned(0);
+    clean(&own.log, NOW_MS);
     own.flip_batch(4);
     own.scrub();
+    let behind = Replica::with(compacted(), write_keys);
+    behind.log.truncate_to(5).unwrap();
+    assert_eq!(own.repair_from(&behind), 0, "it does not know of the abort");
     assert_eq!(own.repair_from(&other), 1);
     assert_eq!(contents(&own.log), "first=1@0 a=1@2 b=1@3 c=1@4 y=1@6 a-@9 b=3@10");
     put(&own.log, BatchOptions::default(), &[("z", Some("1"))]);
@@ -322,4 +334,57 @@ fn after_a_restart_readers_pass_over_what_no_replica_has() {
     });
     assert_eq!(one.repair_from(&other), 0);
     assert_eq!((one.read(8).ok(), missing(&one.log)), (Some(12), vec![(8, 10)]));
+}
+
+#[test]
+fn only_the_records_that_no_replica_has_are_given_up() {
+    let (own, other) = (Replica::filled(), Replica::filled());
+    [6, 8, 10].into_iter().for_each(|offset| own.flip_batch(offset));
+    other.flip_batch(8);
+    other.scrub();
+    let own = own.restarted();
+    own.repair_from(&other);
+    assert_eq!(offsets_of(&own.log), (0..8).chain(10..40).collect::<Vec<_>>());
+    assert_eq!(missing(&own.restarted().log), [(8, 10)]);
+}
+
+#[test]
+fn a_truncation_into_damage_keeps_waiting_for_the_records_before_it() {
+    for restarts in [false, true] {
+        let (own, other) = (Replica::filled(), Replica::filled());
+        [12, 14, 16].into_iter().for_each(|offset| own.flip_batch(offset));
+        let own = if restarts { own.restarted() } else { own };
+        own.scrub();
+        own.log.truncate_to(16).unwrap();
+        assert_eq!((own.log.log_end_offset(), own.log.latest_leader_epoch()), (16, Some(1)));
+        assert_eq!(own.damage(), [(12, 16)]);
+        own.repair_from(&other);
+        assert_eq!(offsets_of(&own.log), (0..16).collect::<Vec<_>>());
+    }
+}
+
+#[test]
+fn a_move_to_another_directory_copies_no_wrong_offset_or_epoch() {
+    // The offset 8 becomes 10 and 7.
+    for (position, bits) in [(7, 2), (7, 15), (15, 1)] {
+        let (own, copy) = (Replica::filled(), Replica::with(LogConfig::default(), |_| {}));
+        own.flip(SECOND, batch_bytes() + position, bits);
+        while copy.log.catch_up_with(&own.log, 0, NOW_MS).is_ok_and(|bytes| bytes > 0) {}
+        assert!(copy.log.log_end_offset() <= 8 && own.log.is_suspect(), "byte {position}");
+        own.log.verify_reads_at(8);
+        assert!(own.read(8).is_err());
+    }
+}
+
+#[test]
+fn the_files_of_version_1_are_read() {
+    let own = Replica::filled();
+    let damaged = include_str!("../../../../tests/released/damaged-offsets");
+    std::fs::write(own.fixture.path("damaged-offsets"), damaged).unwrap();
+    let position = include_str!("../../../../tests/released/scrub-offset-checkpoint");
+    std::fs::write(own.log.dir().path().join("scrub-offset-checkpoint"), position).unwrap();
+    let own = own.restarted();
+    assert_eq!(own.damage(), [(8, 10)]);
+    let expected = ScrubPosition { log: own.fixture.topic_partition(), offset: 12 };
+    assert_eq!(ScrubPosition::read(own.log.dir()), Some(expected));
 }

@@ -28,9 +28,9 @@ pub(crate) struct CopyRequest {
     topic: String,
     topic_id: TopicId,
     partition: i32,
-    offsets: Range<i64>,
+    pub(super) offsets: Range<i64>,
     size_bytes: u64,
-    may_have_gaps: bool,
+    decided_offset: i64,
     shared: SharedRecord,
 }
 
@@ -39,12 +39,25 @@ pub(crate) struct CopyRequest {
 #[serde(rename_all = "snake_case")]
 enum CopyReply {
     Copied { end_offset: i64, aborted: Vec<i64> },
-    Refused(Refusal),
+    Refused(Refused),
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Refused {
+    pub reason: Refusal,
+    /// The replica may have the records from here on.
+    pub end_offset: i64,
+}
+
+impl From<Refusal> for Refused {
+    fn from(reason: Refusal) -> Self {
+        Self { reason, end_offset: i64::MAX }
+    }
 }
 
 impl CopyRequest {
     pub(super) fn new(partition: &Partition, log: &Log, wanted: &WantedBatches) -> Self {
-        let WantedBatches { offsets, size_bytes, may_have_gaps, is_placeholder } = wanted.clone();
+        let WantedBatches { offsets, size_bytes, decided_offset, is_placeholder } = wanted.clone();
         let epoch_at = |offset| log.leader_epoch_for_offset(offset);
         Self {
             topic: partition.topic_partition().topic.to_string(),
@@ -53,22 +66,22 @@ impl CopyRequest {
             shared: SharedRecord::of(&offsets, is_placeholder, log.log_end_offset(), epoch_at),
             offsets,
             size_bytes,
-            may_have_gaps,
+            decided_offset,
         }
     }
 
-    pub(super) async fn send(&self, peers: &Peers, to: BrokerId) -> Result<CopiedBatches, Refusal> {
+    pub(super) async fn send(&self, peers: &Peers, to: BrokerId) -> Result<CopiedBatches, Refused> {
         let unknown_tagged_fields = vec![json_field(COPY_TAG, self)];
         let request = DescribeClusterRequest { unknown_tagged_fields, ..Default::default() };
         let answer = tokio::time::timeout(ANSWER_TIMEOUT, peers.send(to, &request)).await;
-        let Ok(Ok(response)) = answer else { return Err(Refusal::Unavailable) };
+        let Ok(Ok(response)) = answer else { return Err(Refusal::Unavailable.into()) };
         let fields = &response.unknown_tagged_fields;
         match (json_of(fields, COPY_TAG), data_of(fields, COPIED_BATCHES_TAG)) {
             (Some(CopyReply::Copied { end_offset, aborted }), Some(batches)) => {
                 Ok(CopiedBatches { batches: batches.clone(), end_offset, aborted })
             }
             (Some(CopyReply::Refused(refusal)), _) => Err(refusal),
-            _ => Err(Refusal::Unavailable),
+            _ => Err(Refusal::Unavailable.into()),
         }
     }
 
@@ -85,26 +98,32 @@ impl CopyRequest {
         DescribeClusterResponse { unknown_tagged_fields, ..Default::default() }
     }
 
-    fn copy(&self, replicas: &ReplicaManager) -> Result<CopiedBatches, Refusal> {
+    fn copy(&self, replicas: &ReplicaManager) -> Result<CopiedBatches, Refused> {
         let held = replicas.partition(&self.topic, self.partition).ok();
         let held = held.filter(|held| held.topic_id() == self.topic_id && !held.log().is_stalled());
         let log = held.ok_or(Refusal::Unavailable)?.log().local();
         let before = log.offsets();
         if !self.shared.is_in(before.end, |offset| log.leader_epoch_for_offset(offset)) {
-            return Err(Refusal::Absent);
+            return Err(Refusal::Absent.into());
         }
         let copied = log.copy_for_repair(&WantedBatches {
             offsets: self.offsets.clone(),
             size_bytes: self.size_bytes,
-            may_have_gaps: self.may_have_gaps,
+            decided_offset: self.decided_offset,
             is_placeholder: false,
         });
         match copied {
-            _ if log.offsets().truncations != before.truncations => Err(Refusal::Unavailable),
+            _ if log.offsets().truncations != before.truncations => {
+                Err(Refusal::Unavailable.into())
+            }
             Ok(copied) => Ok(copied),
-            Err(CopyRefusal::Damaged) => Err(Refusal::Damaged),
-            Err(CopyRefusal::Absent) => Err(Refusal::Absent),
-            Err(CopyRefusal::Failed(_)) => Err(Refusal::Unavailable),
+            Err(CopyRefusal::Damaged { end_offset }) => {
+                Err(Refused { reason: Refusal::Damaged, end_offset })
+            }
+            Err(CopyRefusal::Absent) => Err(Refusal::Absent.into()),
+            Err(CopyRefusal::Undecided | CopyRefusal::Failed(_)) => {
+                Err(Refusal::Unavailable.into())
+            }
         }
     }
 }

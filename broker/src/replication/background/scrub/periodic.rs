@@ -33,7 +33,7 @@ struct Round {
 
 pub(super) async fn run(scrubber: Arc<Scrubber>, dir: Arc<LogDir>) {
     let mut round = Round { scrubber, dir, position: None, credit_bytes: 0.0, failed: None };
-    round.position = round.on_disk(ScrubPosition::read).await.flatten();
+
     let mut last_turn = Instant::now();
     loop {
         sleep(LOOK_INTERVAL).await;
@@ -63,6 +63,9 @@ impl Round {
 
     /// `share` is the part of a round that has become due.
     async fn take_turn(&mut self, share: f64) {
+        if self.position.is_none() {
+            self.position = self.on_disk(ScrubPosition::read).await.flatten();
+        }
         let mut logs = self.scrubber.logs.logs();
         logs.retain(|log| Arc::ptr_eq(log.dir(), &self.dir));
         if !logs.iter().any(|log| Some(log.topic_partition()) == self.failed.as_ref()) {

@@ -4,16 +4,18 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use ottla_common::types::{BrokerId, TopicId, TopicPartition};
-use ottla_diagnostics::scrub::ScrubProgress;
+use ottla_diagnostics::scrub::{ScrubProgress, ScrubReport};
 use ottla_metadata::image::TopicImage;
 use ottla_storage::log_manager::LogManager;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::Scrubber;
+use crate::replication::background::repairs::{damage_of, has_new_damage};
 
 /// A failing disk gives many partitions the same problem.
 const LISTED_FAILURES_MAX: usize = 10;
+const LISTED_RANGES_MAX: usize = 100;
 
 type SharedProgress = Arc<Mutex<ScrubProgress>>;
 
@@ -52,7 +54,17 @@ impl RequestedScrubs {
         self.queued.notify_one();
     }
 
-    pub(crate) fn progress(&self, topic_id: TopicId) -> Option<ScrubProgress> {
+    pub(crate) fn report(&self, topic: &TopicImage, logs: &LogManager) -> ScrubReport {
+        // In this order, so that the damage includes all that a finished scrub or check has found.
+        let progress = self.progress(topic.id);
+        let mut held = logs.logs_of_topic(&topic.name);
+        held.retain(|log| log.needs_repair());
+        let is_repairing = held.iter().any(|log| log.dir().is_responsive() && has_new_damage(log));
+        let damage = held.iter().flat_map(|log| damage_of(logs, log.topic_partition()));
+        ScrubReport { progress, damage: damage.take(LISTED_RANGES_MAX).collect(), is_repairing }
+    }
+
+    fn progress(&self, topic_id: TopicId) -> Option<ScrubProgress> {
         let mut progress = self.progress.lock().get(&topic_id)?.lock().clone();
         progress.total_bytes = progress.total_bytes.max(progress.checked_bytes);
         Some(progress)

@@ -52,12 +52,13 @@ pub(super) fn unusable(evidence: &Evidence) -> Option<Finding> {
             finding.now(format!("{}.", damage.sentence(id)));
         }
         if damage.clone().any(|damage| damage.is_beyond_repair) {
-            return Some(finding.advise(BEYOND_REPAIR, command("topics scrub {}", &[&first.topic])));
+            return Some(
+                finding.advise(BEYOND_REPAIR, command("topics scrub {}", &[&first.topic])),
+            );
         }
         if damage.count() > 0 {
             let next_step = format!(
-                "Keep the other replicas running: broker {id} repairs its copy from them. Check its \
-                 disk."
+                "Keep the other replicas running for the repair, and check the disk of broker {id}."
             );
             return Some(finding.advise(&next_step, command("topics scrub {}", &[&first.topic])));
         }
