@@ -5,6 +5,7 @@
 mod transactions;
 mod world;
 
+use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::process::ExitCode;
 use std::time::Instant;
@@ -35,6 +36,11 @@ trait Simulation: Sized {
     fn trace_lines(&self) -> &[String];
 
     fn event_count(&self) -> u64;
+
+    /// The open fault that has ended the run, if any.
+    fn excused_by(&self) -> Option<OpenFault> {
+        None
+    }
 }
 
 /// Deliberate bugs in replication. Most are bugs that similar systems have had. S1 to S22 are
@@ -95,11 +101,45 @@ pub enum ReplicationBug {
     IgnoreImpairments,
     /// Brokers report a link only when it has failed.
     NoSuspectLinks,
+    /// A replica supplies what it has at the damaged offsets, whatever its history.
+    NoSharedRecordCheck,
+    /// A repair writes its copies although the log was truncated since it asked for them.
+    RepairAfterTruncation,
+    /// A follower truncates its log at the damage, to fetch the rest again.
+    CutAtDamage,
+    /// A placeholder is given up although a replica has not answered.
+    GiveUpOnUnavailable,
+    /// A follower appends records without checking their CRC.
+    AppendDamaged,
+    /// Neither side of a repair checks the CRC of the copies.
+    CopyUnverified,
+    /// A leader reads past damage that it knows of.
+    SendKnownDamage,
+    /// Changes nothing, but this fault excuses no violation.
+    Open(OpenFault),
+}
+
+/// Faults of the product's design, which the simulator reproduces. Runs that violate an invariant
+/// because of one are counted, and do not fail. Remove a variant when its fault is fixed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum OpenFault {
+    /// A placeholder hides where a leader epoch begins, so logs are compared by wrong epochs.
+    HiddenEpoch,
+    /// A truncation inside a damaged range cuts all of it, and the replica stays in the ISR.
+    WidenedCut,
+    /// A range of which others have only a part is given up, or stays damaged, as a whole.
+    PartialCopy,
+    /// A placeholder just before a new epoch is given up if no other replica has that epoch.
+    UnsharedEpoch,
+    /// A follower cannot truncate behind damage of which there is no intact copy.
+    BlockedCut,
+    /// No follower gets past a leader's damage of which there is no intact copy.
+    BlockedFetch,
 }
 
 impl ReplicationBug {
     /// Each with its label.
-    const ALL: [(&str, Self); 22] = [
+    const ALL: [(&str, Self); 35] = [
         ("S1", Self::IgnoreMinIsr),
         ("S2", Self::TruncateToHighWatermark),
         ("S3", Self::TruncateOnce),
@@ -122,7 +162,34 @@ impl ReplicationBug {
         ("own", Self::NoContinuityCheck),
         ("own", Self::IgnoreImpairments),
         ("own", Self::NoSuspectLinks),
+        ("own", Self::NoSharedRecordCheck),
+        ("own", Self::RepairAfterTruncation),
+        ("own", Self::CutAtDamage),
+        ("own", Self::GiveUpOnUnavailable),
+        ("own", Self::AppendDamaged),
+        ("own", Self::CopyUnverified),
+        ("own", Self::SendKnownDamage),
+        ("open", Self::Open(OpenFault::HiddenEpoch)),
+        ("open", Self::Open(OpenFault::WidenedCut)),
+        ("open", Self::Open(OpenFault::PartialCopy)),
+        ("open", Self::Open(OpenFault::UnsharedEpoch)),
+        ("open", Self::Open(OpenFault::BlockedCut)),
+        ("open", Self::Open(OpenFault::BlockedFetch)),
     ];
+
+    fn needs_damage(self) -> bool {
+        matches!(
+            self,
+            Self::NoSharedRecordCheck
+                | Self::RepairAfterTruncation
+                | Self::CutAtDamage
+                | Self::GiveUpOnUnavailable
+                | Self::AppendDamaged
+                | Self::CopyUnverified
+                | Self::SendKnownDamage
+                | Self::Open(_)
+        )
+    }
 }
 
 /// Run a replicated partition in one thread, with every event decided by a seed
@@ -176,11 +243,14 @@ fn simulate<S: Simulation>(arguments: &Arguments) -> bool {
 fn run_many<S: Simulation>(arguments: &Arguments) -> bool {
     let began = Instant::now();
     let (mut failures, mut seeds, mut events) = (Vec::new(), 0_u32, 0);
+    let mut excused: BTreeMap<OpenFault, Vec<u64>> = BTreeMap::new();
     for seed in arguments.first..arguments.first + arguments.seeds {
         let mut world = S::new(seed, None);
         if let Err(violation) = world.run() {
             println!("seed {seed}: {}: {}", violation.invariant, violation.what);
             failures.push(seed);
+        } else if let Some(fault) = world.excused_by() {
+            excused.entry(fault).or_default().push(seed);
         }
         seeds += 1;
         events += world.event_count();
@@ -191,6 +261,10 @@ fn run_many<S: Simulation>(arguments: &Arguments) -> bool {
     }
     if let Some(first) = failures.first() {
         replay::<S>(*first, arguments.lines);
+    }
+    for (fault, seeds) in excused {
+        let (count, first) = (seeds.len(), &seeds[..seeds.len().min(8)]);
+        println!("{count} seeds end at the open fault {fault:?}, first {first:?}");
     }
     let took = began.elapsed().as_secs_f64();
     println!(
@@ -209,6 +283,7 @@ fn replay<S: Simulation>(seed: u64, lines: usize) -> bool {
     let trace = world.trace_lines();
     trace.iter().skip(trace.len().saturating_sub(lines)).for_each(|line| println!("{line}"));
     match &outcome {
+        Ok(()) if world.excused_by().is_some() => println!("seed {seed}: ends at an open fault"),
         Ok(()) => println!("seed {seed}: no violation"),
         Err(violation) => println!("seed {seed}: {}: {}", violation.invariant, violation.what),
     }

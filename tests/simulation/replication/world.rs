@@ -7,21 +7,25 @@
 //! ([`divergence`](ottla_broker::replication::rules::divergence)). Simulated are the logs, which
 //! lose unflushed records, the messages, which may be late or lost, the tree with its versions and
 //! registrations, and what [`Partition`](ottla_broker::replication::partition) does around the
-//! product's code. [`fetching`] and [`serving`] run the rules of the pipeline.
+//! product's code. [`fetching`] and [`serving`] run the rules of the pipeline, and [`repairs`]
+//! those for the repair of [`damage`].
 //!
 //! An image is a broker's copy of the tree, which may lag. A broker's lease is the time until which
 //! its session is certainly alive. A broker epoch is the zxid of the broker's registration.
 
 mod brokers;
 mod coordinator;
+mod damage;
 mod disks;
 mod ending;
 mod faults;
 mod fetching;
+mod integrity;
 mod invariants;
 mod links;
 mod mirror;
 mod proof;
+mod repairs;
 mod serving;
 mod slowness;
 
@@ -45,12 +49,14 @@ use ottla_common::types::{BrokerEpoch, BrokerId, Uuid, Zxid};
 use ottla_metadata::image::{BrokerImage, MetadataImage, PartitionImage, TopicImage};
 use ottla_storage::formats::leader_epochs::{EpochEnd, LeaderEpochs};
 
-use crate::{ReplicationBug, Simulation};
+use crate::{OpenFault, ReplicationBug, Simulation};
+use damage::{Damage, DamageRates};
 use disks::Disk;
 use faults::FaultRates;
 use fetching::{FetchRequest, FetchResponse, Link};
 pub(crate) use mirror::MirrorWorld;
 use mirror::{Copier, MirrorEvent, MirrorRun};
+use repairs::{Repair, RepairEvent};
 use serving::Session;
 
 /// Durations, in milliseconds.
@@ -88,6 +94,20 @@ struct Record {
     value: u64,
 }
 
+/// Records on their way to another replica.
+#[derive(Clone, Debug)]
+struct Batches {
+    records: Vec<Record>,
+    /// By offset.
+    damage: BTreeMap<usize, Damage>,
+}
+
+impl Batches {
+    fn has_bad_checksum(&self) -> bool {
+        self.damage.values().any(|damage| matches!(damage, Damage::Silent | Damage::Known))
+    }
+}
+
 #[derive(Clone, Debug, Default)]
 struct Log {
     records: Vec<Record>,
@@ -99,6 +119,10 @@ struct Log {
     checkpoint: usize,
     /// Counts truncations, so that a flush that began before one can be told apart.
     cuts: u64,
+    /// By offset.
+    damage: BTreeMap<usize, Damage>,
+    /// The leader epochs up to here are in their own file.
+    recovery_point: usize,
 }
 
 impl Log {
@@ -118,6 +142,12 @@ impl Log {
         self.epochs.end_offset_for(epoch, self.end())
     }
 
+    fn read(&self, offset: usize, count: usize) -> Batches {
+        let records = self.records.iter().skip(offset).take(count).copied().collect();
+        let damage = self.damage.range(offset..offset + count);
+        Batches { records, damage: damage.map(|(offset, damage)| (*offset, *damage)).collect() }
+    }
+
     fn append(&mut self, record: Record) {
         self.epochs.assign(record.epoch, self.end());
         self.records.push(record);
@@ -130,6 +160,8 @@ impl Log {
         self.flushed = self.flushed.min(offset);
         self.high_watermark = self.high_watermark.min(offset);
         self.checkpoint = self.checkpoint.min(offset);
+        self.recovery_point = self.recovery_point.min(offset);
+        self.damage.retain(|damaged, _| *damaged < offset);
         self.cuts += 1;
     }
 
@@ -144,12 +176,16 @@ impl Log {
     /// watermark from the checkpoint. All remaining records count as flushed, including those that
     /// a crashed process had not flushed: a later power cut does not lose them.
     fn rebuild(&mut self) {
+        self.rebuild_epochs();
+        self.high_watermark = self.checkpoint.min(self.records.len());
+        self.flushed = self.records.len();
+    }
+
+    fn rebuild_epochs(&mut self) {
         self.epochs = LeaderEpochs::default();
         for (offset, record) in (0..).zip(&self.records) {
             self.epochs.assign(record.epoch, offset);
         }
-        self.high_watermark = self.checkpoint.min(self.records.len());
-        self.flushed = self.records.len();
     }
 }
 
@@ -204,6 +240,7 @@ struct Broker {
     /// The tree's zxid when this process started. A registration up to it is an earlier process's.
     born_at: Option<i64>,
     copier: Copier,
+    repair: Option<Repair>,
 }
 
 #[derive(Clone, Debug)]
@@ -283,6 +320,10 @@ enum Event {
         from: BrokerId,
         report: ImpairmentReport,
     },
+    Repair {
+        to: usize,
+        event: RepairEvent,
+    },
     Start(usize),
     Fault,
     MajorityIsBack,
@@ -343,6 +384,11 @@ pub(crate) struct ReplicationWorld {
     /// After this long a silent link has failed: in some runs before the ISR shrinks.
     link_timeout: u64,
     rates: FaultRates,
+    /// `None` if nothing rots in this run.
+    damage_rates: Option<DamageRates>,
+    /// In the order in which the run has met them.
+    open_faults: Vec<OpenFault>,
+    excused_by: Option<OpenFault>,
     /// Links, from sender to receiver, that deliver nothing. -1 is the coordinator.
     cut: BTreeSet<(i32, i32)>,
     next_value: u64,
@@ -398,6 +444,7 @@ impl Simulation for ReplicationWorld {
             images_until: 0,
             born_at: None,
             copier: Copier::default(),
+            repair: None,
         });
         let state = PartitionState { isr: ids.clone(), ..PartitionState::default() };
         let tree = Tree {
@@ -431,6 +478,9 @@ impl Simulation for ReplicationWorld {
             lag_time_max: LAG,
             link_timeout,
             rates: FaultRates::draw(&mut rng),
+            damage_rates: DamageRates::draw(seed, bug),
+            open_faults: Vec::new(),
+            excused_by: None,
             cut: BTreeSet::new(),
             next_value: 0,
             acknowledged: BTreeMap::new(),
@@ -452,13 +502,11 @@ impl Simulation for ReplicationWorld {
     }
 
     fn run(&mut self) -> Result<(), BrokenInvariant> {
-        self.run_until(self.faults_until + 3_000)?;
-        self.check_end()?;
-        if self.mirror.is_some() {
-            return Ok(());
-        }
-        self.slow_down()?;
-        self.end_badly()
+        self.run_all_parts().or_else(|violation| self.excuse(violation))
+    }
+
+    fn excused_by(&self) -> Option<OpenFault> {
+        self.excused_by
     }
 
     fn trace_lines(&self) -> &[String] {
@@ -471,6 +519,22 @@ impl Simulation for ReplicationWorld {
 }
 
 impl ReplicationWorld {
+    fn run_all_parts(&mut self) -> Result<(), BrokenInvariant> {
+        self.run_until(self.faults_until + 3_000)?;
+        match self.check_end() {
+            Err(violation) if !violation.is_about_catching_up() => return Err(violation),
+            // Damage that is left may be the reason why a replica is behind.
+            ended => self.check_repaired().and(ended)?,
+        }
+        // The other parts need healthy replicas.
+        if self.mirror.is_some() || self.brokers.iter().any(|broker| broker.log.is_damaged()) {
+            return Ok(());
+        }
+        self.open_faults.clear();
+        self.slow_down()?;
+        self.end_badly()
+    }
+
     fn run_until(&mut self, end: u64) -> Result<(), BrokenInvariant> {
         while let Some(next) = self.events.first_entry().filter(|next| next.key().0 <= end) {
             let ((at, _), event) = next.remove_entry();
@@ -542,6 +606,7 @@ impl ReplicationWorld {
             | Event::Leased { to: at, .. }
             | Event::Image { to: at, .. }
             | Event::Fetched { to: at, .. }
+            | Event::Repair { to: at, .. }
             | Event::Proposed { to: at, .. }
             | Event::Mirror(MirrorEvent::Copied { to: at, .. })
             | Event::ReadBack { to: at, .. } => self.brokers.get(*at),
@@ -601,6 +666,7 @@ impl ReplicationWorld {
             }
             Event::ReportDisk { from, report } => self.write_disk_report(from, report),
             Event::ReportImpairments { from, report } => self.write_impairments(from, &report),
+            Event::Repair { to, event } => self.handle_repair(to, event),
             Event::Start(at) => self.start(at),
             Event::Fault => self.inject_fault(),
             Event::MajorityIsBack => self.regain_majority(),

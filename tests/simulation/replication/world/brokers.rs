@@ -31,6 +31,7 @@ impl ReplicationWorld {
             self.expire();
             return;
         }
+        self.recover_damage(at);
         let broker = &mut self.brokers[at];
         broker.runs = true;
         broker.process += 1;
@@ -46,6 +47,7 @@ impl ReplicationWorld {
         broker.sessions.clear();
         broker.proofs.clear();
         broker.controls = None;
+        broker.repair = None;
         broker.copier = Copier::default();
         // A broker sees the tree before it registers.
         broker.born_at = Some(self.tree.zxid);
@@ -99,6 +101,7 @@ impl ReplicationWorld {
         self.control(at);
         self.flush(at);
         self.watch_disk(at)?;
+        self.rot_and_scrub(at);
         self.watch_links(at);
         if self.rng.u8(..) < 20 {
             let log = &mut self.brokers[at].log;

@@ -27,6 +27,8 @@ pub(super) struct Link {
     reported: Option<Position>,
     /// Until then the pipeline runs without this partition: it is new, or has had an error.
     absent_until: u64,
+    /// The log's end when a response last had a bad checksum.
+    damaged_offset: Option<i64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,6 +37,7 @@ pub(super) struct Position {
     pub(super) ends: Ends,
     pub(super) last_epoch: i32,
     pub(super) stream: Option<Stream>,
+    pub(super) has_met_damage: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -71,14 +74,14 @@ pub(super) enum Answer {
     Error,
     Diverging(EpochEnd),
     /// The first offset, the records, and the leader's high watermark.
-    Records(i64, Vec<Record>, usize),
+    Records(i64, Batches, usize),
 }
 
 impl Answer {
     /// Each record counts as one byte.
     pub(super) fn bytes(&self) -> usize {
         match self {
-            Self::Records(_, records, _) => records.len(),
+            Self::Records(_, batches, _) => batches.records.len(),
             Self::Error | Self::Diverging(_) => 0,
         }
     }
@@ -95,6 +98,7 @@ impl Link {
             let id = self.intake.open(self.next_request);
             let stream = Stream { id, is_throttled: now < self.throttled_until };
             position.stream = self.is_pipelined.then_some(stream);
+            position.has_met_damage = self.damaged_offset == Some(position.ends.log_end_offset);
             position
         });
         is_urgent &= wanted.is_some();
@@ -137,7 +141,13 @@ impl ReplicationWorld {
         let known = broker.link.take();
         let Role::Follower { epoch, leader: Some(leader) } = broker.role else { return };
         let Some(broker_epoch) = broker.broker_epoch else { return };
-        let position = Position { epoch, ends, last_epoch: broker.log.last_epoch(), stream: None };
+        let position = Position {
+            epoch,
+            ends,
+            last_epoch: broker.log.last_epoch(),
+            stream: None,
+            has_met_damage: false,
+        };
         let id = broker.id;
         let mut link = known
             .filter(|link| (link.leader, link.broker_epoch) == (leader, broker_epoch))
@@ -168,6 +178,7 @@ impl ReplicationWorld {
             heard_at: self.now,
             last_answer: None,
             reported: None,
+            damaged_offset: None,
             absent_until: self.now + if is_new_topic { self.rng.u64(..3 * TICK) } else { 0 },
         }
     }
@@ -217,6 +228,15 @@ impl ReplicationWorld {
     }
 
     fn take(&mut self, at: usize, link: &mut Link, answer: Answer) -> Result<(), BrokenInvariant> {
+        if let Answer::Records(_, batches, _) = &answer {
+            self.check_received(at, batches);
+            if batches.has_bad_checksum() && !self.has_bug(ReplicationBug::AppendDamaged) {
+                link.damaged_offset = Some(self.brokers[at].log.end());
+                link.pause(self.now + 2);
+                return Ok(());
+            }
+            self.check_accepted(at, batches);
+        }
         let Broker { role: Role::Follower { epoch, .. }, log, .. } = &mut self.brokers[at] else {
             return Ok(());
         };
@@ -228,7 +248,7 @@ impl ReplicationWorld {
                 link.intake.close();
                 self.cut(at, epoch, diverging)?;
             }
-            Answer::Records(from, records, high_watermark) => {
+            Answer::Records(from, Batches { records, damage }, high_watermark) => {
                 let to = from + len(&records);
                 for (offset, record) in
                     (from..).zip(records).take_while(|(_, new)| new.epoch <= epoch)
@@ -238,6 +258,7 @@ impl ReplicationWorld {
                         log.append(Record { value: GAP, ..record });
                     }
                     if offset == log.end() {
+                        log.damage.extend(damage.get_key_value(&log.records.len()));
                         log.append(record);
                     }
                 }
@@ -266,6 +287,7 @@ impl ReplicationWorld {
             None => return Ok(()),
         };
         let is_lossy = offset < high_watermark && !self.may_cut_committed(at, offset);
+        let Some(offset) = self.cut_with_damage(at, offset) else { return Ok(()) };
         let log = &mut self.brokers[at].log;
         log.truncate(offset);
         if cuts_once {

@@ -1,4 +1,4 @@
-//! Brokers ping each other, and report the links that fail.
+//! Brokers ping each other, and report the links that fail and a damaged replica.
 
 use ottla_common::cluster_tree::{Condition, LogHistory, LogPosition, LogReport, ReportedLog};
 
@@ -25,7 +25,10 @@ impl ReplicationWorld {
         let Some(broker_epoch) = broker.broker_epoch else { return };
         let mut links = broker.links.troubled();
         links.retain(|link| !hides_suspicion || link.condition == Condition::Failed);
-        let report = ImpairmentReport { links, ..ImpairmentReport::new(broker_epoch) };
+        let mut report = ImpairmentReport { links, ..ImpairmentReport::new(broker_epoch) };
+        if broker.log.is_damaged() {
+            report.unreadable.entry(Uuid([1; 16])).or_default().insert(0);
+        }
         let held = broker.image.log_reports.impairments.get(&id);
         if held.map_or(!report.is_empty(), |held| **held != report) {
             self.send(id.0, -1, Event::ReportImpairments { from: id, report });

@@ -78,6 +78,10 @@ impl ReplicationWorld {
                     now_ms: since.map_or(self.now, |known| known.reported_at),
                 };
                 let is_valid = self.count_position(at, fetch, position);
+                if is_valid && position.has_met_damage {
+                    let offset = position.ends.log_end_offset as usize;
+                    self.brokers[at].log.verify(offset..offset + BATCH);
+                }
                 let new = Cursor::new(position.stream, position.end());
                 let mut cursor = known.map_or(new, |known| known.cursor);
                 cursor.report(position.stream, position.end());
@@ -176,14 +180,18 @@ impl ReplicationWorld {
             return (named(from), Answer::Diverging(diverging));
         }
         let room = if entry.cursor.waits(response) { 0 } else { room };
-        let after = broker.log.records.iter().skip(usize::try_from(from).unwrap_or(0));
-        let records: Vec<Record> = after.take(BATCH.min(room)).copied().collect();
-        let to = from + len(&records);
+        let first = usize::try_from(from).unwrap_or(0);
+        let readable = self.readable_from(at, first);
+        if readable == 0 {
+            return (named(from), Answer::Error);
+        }
+        let batches = broker.log.read(first, BATCH.min(room).min(readable));
+        let to = from + len(&batches.records);
         if to > from {
             let is_backlog = to < broker.log.high_watermark as i64;
             entry.cursor.advance(Sent { stream, from, to, is_backlog, response });
         }
-        (named(to), Answer::Records(from, records, broker.log.high_watermark))
+        (named(to), Answer::Records(from, batches, broker.log.high_watermark))
     }
 
     /// Whether the broker leads in the entry's epoch, and does not need its position again.
