@@ -344,7 +344,7 @@ impl Log {
     ) -> Result<LogRead, LogReadError> {
         let upper_bound = request.upper_bound.min(self.repaired_until(request.offset)?);
         let request = LogReadRequest { upper_bound, ..request };
-        let read = reader::read(segments, &|| self.certain_epochs(), log_start_offset, request);
+        let read = reader::read(segments, &|| self.epochs().epochs(), log_start_offset, request);
         read.map_err(|error| LogReadError::Storage(self.folder.read_failed(error)))
     }
 

@@ -183,7 +183,7 @@ impl Repair<'_> {
         segment: &Segment,
         damage: &Extent,
     ) -> Result<Option<Patch>, StorageError> {
-        let epoch = self.log.certain_epochs().epoch_for_offset(damage.offsets.start);
+        let epoch = self.log.epochs().epochs().epoch_for_offset(damage.offsets.start);
         let Some(epoch) = epoch.filter(|_| damage.size_bytes() <= COPY_BYTES as u64) else {
             return Ok(None);
         };

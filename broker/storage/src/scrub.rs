@@ -122,7 +122,7 @@ impl Log {
         let indexes = IndexCheck::begin(segment, self.config().index_interval_bytes, pace);
         let mut indexes = indexes.map_err(segment.error("read the indexes of"))?;
         // An append notes its epochs after its batches are in the segment.
-        let epochs = self.writer().map(|_writer| self.certain_epochs())?;
+        let epochs = self.writer().map(|_writer| self.epochs().epochs())?;
         let device = DeviceFile::open(self.dir().file_system(), segment.file().path(), pace);
         let device = device.map_err(segment.error("open"))?;
         let file: &dyn ReadAt = if medium == Medium::Device { &device } else { segment.file() };

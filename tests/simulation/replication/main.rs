@@ -5,7 +5,6 @@
 mod transactions;
 mod world;
 
-use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::process::ExitCode;
 use std::time::Instant;
@@ -36,11 +35,6 @@ trait Simulation: Sized {
     fn trace_lines(&self) -> &[String];
 
     fn event_count(&self) -> u64;
-
-    /// The open fault that has ended the run, if any.
-    fn excused_by(&self) -> Option<OpenFault> {
-        None
-    }
 }
 
 /// Deliberate bugs in replication. Most are bugs that similar systems have had. S1 to S22 are
@@ -115,31 +109,17 @@ pub enum ReplicationBug {
     CopyUnverified,
     /// A leader reads past damage that it knows of.
     SendKnownDamage,
-    /// Changes nothing, but this fault excuses no violation.
-    Open(OpenFault),
-}
-
-/// Faults of the product's design, which the simulator reproduces. Runs that violate an invariant
-/// because of one are counted, and do not fail. Remove a variant when its fault is fixed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum OpenFault {
-    /// A placeholder hides where a leader epoch begins, so logs are compared by wrong epochs.
+    /// A placeholder that hides where a leader epoch begins awaits its repair like any other.
     HiddenEpoch,
-    /// A truncation inside a damaged range cuts all of it, and the replica stays in the ISR.
+    /// A truncation inside a damaged range cuts all of it.
     WidenedCut,
-    /// A range of which others have only a part is given up, or stays damaged, as a whole.
-    PartialCopy,
-    /// A placeholder just before a new epoch is given up if no other replica has that epoch.
-    UnsharedEpoch,
-    /// A follower cannot truncate behind damage of which there is no intact copy.
-    BlockedCut,
-    /// No follower gets past a leader's damage of which there is no intact copy.
-    BlockedFetch,
+    /// A range of which others have only a part is given up as a whole.
+    GiveUpWholeRange,
 }
 
 impl ReplicationBug {
     /// Each with its label.
-    const ALL: [(&str, Self); 35] = [
+    const ALL: [(&str, Self); 32] = [
         ("S1", Self::IgnoreMinIsr),
         ("S2", Self::TruncateToHighWatermark),
         ("S3", Self::TruncateOnce),
@@ -169,12 +149,9 @@ impl ReplicationBug {
         ("own", Self::AppendDamaged),
         ("own", Self::CopyUnverified),
         ("own", Self::SendKnownDamage),
-        ("open", Self::Open(OpenFault::HiddenEpoch)),
-        ("open", Self::Open(OpenFault::WidenedCut)),
-        ("open", Self::Open(OpenFault::PartialCopy)),
-        ("open", Self::Open(OpenFault::UnsharedEpoch)),
-        ("open", Self::Open(OpenFault::BlockedCut)),
-        ("open", Self::Open(OpenFault::BlockedFetch)),
+        ("own", Self::HiddenEpoch),
+        ("own", Self::WidenedCut),
+        ("own", Self::GiveUpWholeRange),
     ];
 
     fn needs_damage(self) -> bool {
@@ -187,7 +164,9 @@ impl ReplicationBug {
                 | Self::AppendDamaged
                 | Self::CopyUnverified
                 | Self::SendKnownDamage
-                | Self::Open(_)
+                | Self::HiddenEpoch
+                | Self::WidenedCut
+                | Self::GiveUpWholeRange
         )
     }
 }
@@ -243,14 +222,11 @@ fn simulate<S: Simulation>(arguments: &Arguments) -> bool {
 fn run_many<S: Simulation>(arguments: &Arguments) -> bool {
     let began = Instant::now();
     let (mut failures, mut seeds, mut events) = (Vec::new(), 0_u32, 0);
-    let mut excused: BTreeMap<OpenFault, Vec<u64>> = BTreeMap::new();
     for seed in arguments.first..arguments.first + arguments.seeds {
         let mut world = S::new(seed, None);
         if let Err(violation) = world.run() {
             println!("seed {seed}: {}: {}", violation.invariant, violation.what);
             failures.push(seed);
-        } else if let Some(fault) = world.excused_by() {
-            excused.entry(fault).or_default().push(seed);
         }
         seeds += 1;
         events += world.event_count();
@@ -261,10 +237,6 @@ fn run_many<S: Simulation>(arguments: &Arguments) -> bool {
     }
     if let Some(first) = failures.first() {
         replay::<S>(*first, arguments.lines);
-    }
-    for (fault, seeds) in excused {
-        let (count, first) = (seeds.len(), &seeds[..seeds.len().min(8)]);
-        println!("{count} seeds end at the open fault {fault:?}, first {first:?}");
     }
     let took = began.elapsed().as_secs_f64();
     println!(
@@ -283,7 +255,6 @@ fn replay<S: Simulation>(seed: u64, lines: usize) -> bool {
     let trace = world.trace_lines();
     trace.iter().skip(trace.len().saturating_sub(lines)).for_each(|line| println!("{line}"));
     match &outcome {
-        Ok(()) if world.excused_by().is_some() => println!("seed {seed}: ends at an open fault"),
         Ok(()) => println!("seed {seed}: no violation"),
         Err(violation) => println!("seed {seed}: {}: {}", violation.invariant, violation.what),
     }

@@ -49,7 +49,7 @@ use ottla_common::types::{BrokerEpoch, BrokerId, Uuid, Zxid};
 use ottla_metadata::image::{BrokerImage, MetadataImage, PartitionImage, TopicImage};
 use ottla_storage::formats::leader_epochs::{EpochEnd, LeaderEpochs};
 
-use crate::{OpenFault, ReplicationBug, Simulation};
+use crate::{ReplicationBug, Simulation};
 use damage::{Damage, DamageRates};
 use disks::Disk;
 use faults::FaultRates;
@@ -386,9 +386,6 @@ pub(crate) struct ReplicationWorld {
     rates: FaultRates,
     /// `None` if nothing rots in this run.
     damage_rates: Option<DamageRates>,
-    /// In the order in which the run has met them.
-    open_faults: Vec<OpenFault>,
-    excused_by: Option<OpenFault>,
     /// Links, from sender to receiver, that deliver nothing. -1 is the coordinator.
     cut: BTreeSet<(i32, i32)>,
     next_value: u64,
@@ -479,8 +476,6 @@ impl Simulation for ReplicationWorld {
             link_timeout,
             rates: FaultRates::draw(&mut rng),
             damage_rates: DamageRates::draw(seed, bug),
-            open_faults: Vec::new(),
-            excused_by: None,
             cut: BTreeSet::new(),
             next_value: 0,
             acknowledged: BTreeMap::new(),
@@ -502,11 +497,16 @@ impl Simulation for ReplicationWorld {
     }
 
     fn run(&mut self) -> Result<(), BrokenInvariant> {
-        self.run_all_parts().or_else(|violation| self.excuse(violation))
-    }
-
-    fn excused_by(&self) -> Option<OpenFault> {
-        self.excused_by
+        self.run_until(self.faults_until + 3_000)?;
+        if self.brokers.iter().any(|broker| broker.log.is_damaged()) {
+            self.give_up_lost()?;
+        }
+        self.check_end()?;
+        if self.mirror.is_some() {
+            return Ok(());
+        }
+        self.slow_down()?;
+        self.end_badly()
     }
 
     fn trace_lines(&self) -> &[String] {
@@ -519,22 +519,6 @@ impl Simulation for ReplicationWorld {
 }
 
 impl ReplicationWorld {
-    fn run_all_parts(&mut self) -> Result<(), BrokenInvariant> {
-        self.run_until(self.faults_until + 3_000)?;
-        match self.check_end() {
-            Err(violation) if !violation.is_about_catching_up() => return Err(violation),
-            // Damage that is left may be the reason why a replica is behind.
-            ended => self.check_repaired().and(ended)?,
-        }
-        // The other parts need healthy replicas.
-        if self.mirror.is_some() || self.brokers.iter().any(|broker| broker.log.is_damaged()) {
-            return Ok(());
-        }
-        self.open_faults.clear();
-        self.slow_down()?;
-        self.end_badly()
-    }
-
     fn run_until(&mut self, end: u64) -> Result<(), BrokenInvariant> {
         while let Some(next) = self.events.first_entry().filter(|next| next.key().0 <= end) {
             let ((at, _), event) = next.remove_entry();

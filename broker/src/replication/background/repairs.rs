@@ -153,12 +153,11 @@ impl Repairs {
     fn repair(&self, partition: &Partition, runtime: &Handle) {
         let log = partition.log().local();
         let source = |wanted: &WantedBatches| {
-            let request = CopyRequest::new(partition, &log, wanted);
             runtime.block_on(async {
                 tokio::select! {
                     biased;
                     () = self.shutdown.stopped() => Err(Obstacle::temporary("the broker stops")),
-                    copied = self.copy(partition, &request) => copied,
+                    copied = self.copy(partition, &log, wanted) => copied,
                 }
             })
         };
@@ -177,13 +176,14 @@ impl Repairs {
     async fn copy(
         &self,
         partition: &Partition,
-        request: &CopyRequest,
+        log: &Log,
+        wanted: &WantedBatches,
     ) -> Result<CopiedBatches, Obstacle> {
-        let image = self.image.load();
+        let (request, image) = (CopyRequest::new(partition, log, wanted), self.image.load());
         let topic = image.topic_by_id(partition.topic_id());
         let state = topic.and_then(|topic| topic.partition(partition.topic_partition().partition));
         let state = state.ok_or_else(|| Obstacle::temporary("its other replicas are not known"))?;
-        let (mut refusals, mut lost) = (Vec::new(), request.offsets.clone());
+        let (mut refusals, mut lost) = (Vec::new(), request.records.offsets.clone());
         for id in sources(state, self.peers.own_id()) {
             match request.send(&self.peers, id).await {
                 Ok(copied) => return Ok(copied),
@@ -195,7 +195,7 @@ impl Repairs {
         }
         let awaited = awaited_source(state, &refusals, partition.replica().allows_loss());
         let reason = match awaited {
-            None if lost == request.offsets => "no replica has an intact copy".to_owned(),
+            None if lost == wanted.offsets => "no replica has an intact copy".to_owned(),
             None => format!("no replica has an intact copy of {} to {}", lost.start, lost.end - 1),
             Some((id, Refusal::Absent)) => format!("broker {id} lacks these offsets"),
             Some((id, _)) => format!("its repair waits for broker {id}"),

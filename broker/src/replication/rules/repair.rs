@@ -7,34 +7,30 @@ use std::ops::Range;
 
 use ottla_common::types::BrokerId;
 use ottla_metadata::image::PartitionImage;
+use ottla_storage::formats::leader_epochs::EpochEntry;
 use serde::{Deserialize, Serialize};
 
-/// A record that the other log must share.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SharedRecord {
-    pub offset: i64,
+/// Records of one leader epoch. A replica supplies them as far as it has that epoch there.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EpochRange {
+    pub offsets: Range<i64>,
     /// `None` in logs from before Kafka had leader epochs.
     pub leader_epoch: Option<i32>,
 }
 
-impl SharedRecord {
-    /// The last of the wanted records. If the log was opened without them (`is_placeholder`), an
-    /// epoch that seems to begin behind them may have begun among them; then it is the next one.
-    pub fn of(
-        wanted: &Range<i64>,
-        is_placeholder: bool,
-        log_end_offset: i64,
-        epoch_at: impl Fn(i64) -> Option<i32>,
-    ) -> Self {
-        let (last, next) = (wanted.end - 1, wanted.end);
-        let is_in_doubt =
-            is_placeholder && next < log_end_offset && epoch_at(last) != epoch_at(next);
-        let offset = if is_in_doubt { next } else { last };
-        Self { offset, leader_epoch: epoch_at(offset) }
+impl EpochRange {
+    /// The first part of `offsets`, in a log with these epochs.
+    pub fn first_of(offsets: Range<i64>, epochs: &[EpochEntry]) -> Self {
+        let begun = epochs.iter().rfind(|entry| entry.start_offset <= offsets.start);
+        let next = epochs.iter().find(|entry| entry.start_offset > offsets.start);
+        let end = next.map_or(offsets.end, |next| next.start_offset.min(offsets.end));
+        Self { offsets: offsets.start..end, leader_epoch: begun.map(|entry| entry.leader_epoch) }
     }
 
-    pub fn is_in(self, log_end_offset: i64, epoch_at: impl Fn(i64) -> Option<i32>) -> bool {
-        self.offset < log_end_offset && epoch_at(self.offset) == self.leader_epoch
+    /// The first of these records that another log has too.
+    pub fn shared_with(&self, log_end_offset: i64, epochs: &[EpochEntry]) -> Option<Range<i64>> {
+        let held = Self::first_of(self.offsets.start..self.offsets.end.min(log_end_offset), epochs);
+        (held.leader_epoch == self.leader_epoch && !held.offsets.is_empty()).then_some(held.offsets)
     }
 }
 
@@ -77,13 +73,14 @@ mod tests {
 
     #[test]
     fn a_log_with_other_records_at_the_offsets_supplies_nothing() {
-        let own = |offset| Some(if offset < 10 { 1 } else { 2 });
-        let deposed = |_| Some(1);
-        assert!(SharedRecord::of(&(5..10), false, 20, own).is_in(10, deposed));
-        assert!(!SharedRecord::of(&(5..10), false, 20, own).is_in(9, deposed));
-        assert!(!SharedRecord::of(&(5..11), false, 20, own).is_in(20, deposed));
-        assert!(!SharedRecord::of(&(5..10), true, 20, own).is_in(20, deposed));
-        assert!(SharedRecord::of(&(5..9), true, 20, own).is_in(9, deposed));
+        let entry = |leader_epoch, start_offset| EpochEntry { leader_epoch, start_offset };
+        let (own, deposed) = ([entry(1, 0), entry(3, 10)], [entry(1, 0)]);
+        let wanted = EpochRange::first_of(5..15, &own);
+        assert_eq!(wanted.shared_with(20, &deposed), Some(5..10));
+        assert_eq!(wanted.shared_with(7, &deposed), Some(5..7));
+        assert_eq!(wanted.shared_with(5, &deposed), None);
+        assert_eq!(wanted.shared_with(20, &[entry(1, 0), entry(2, 8)]), Some(5..8));
+        assert_eq!(EpochRange::first_of(10..15, &own).shared_with(20, &deposed), None);
     }
 
     #[test]

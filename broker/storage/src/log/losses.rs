@@ -1,8 +1,9 @@
 //! The records that recovery has found to be lost. An empty batch, a *placeholder*, stands for each
 //! range, and readers pass over it.
 //!
-//! A range that was damaged in the middle of the log is *repairable*. While the log *awaits* its
-//! repair, it counts as damage instead: it is not listed as missing, and readers stop there.
+//! A range that was damaged in the middle of the log, and whose leader epochs are known, is
+//! *repairable*. While the log *awaits* its repair, it counts as damage instead: it is not listed
+//! as missing, and readers stop there.
 
 use std::error::Error;
 use std::io;
@@ -122,11 +123,6 @@ impl Log {
         StorageError::Corrupt { path: self.folder().to_owned(), what }
     }
 
-    /// The epochs with which batches must agree. None while an epoch's first batch may be lost.
-    pub(crate) fn certain_epochs(&self) -> LeaderEpochs {
-        if self.is_awaiting_repair() { LeaderEpochs::default() } else { self.epochs.epochs() }
-    }
-
     /// The damaged offsets that a truncation to `offset` has to keep, if it splits a range.
     pub(super) fn damage_across(&self, offset: i64) -> Option<OffsetRange> {
         let split = self.damage().into_iter().find(|range| range.offsets.contains(&offset))?;
@@ -141,26 +137,36 @@ impl Log {
         writer: &mut LogWriter,
         kept: OffsetRange,
     ) -> Result<(), StorageError> {
-        let (config, mut epochs) = (self.config(), self.epochs.epochs());
+        let (config, epochs) = (self.config(), self.epochs.epochs());
         let high_watermark = self.high_watermark();
+        // One for each epoch, since a start may take the epochs from the batches.
+        let starts = epochs.entries().iter().map(|entry| entry.start_offset);
+        let starts = starts.filter(|start| (kept.first + 1..kept.next).contains(start));
+        let bounds = [kept.first].into_iter().chain(starts.clone()).zip(starts.chain([kept.next]));
+        let parts: Vec<_> = bounds.map(|(first, next)| OffsetRange { first, next }).collect();
         // Earlier damage fails the truncation, and has to do so before anything is noted.
         writer.producers().state_at(kept.first, &self.segments.load_full())?;
         self.change_losses(writer, |ranges| {
             ranges.repairable.retain(|range| range.first < kept.first);
-            ranges.repairable.push(kept);
+            ranges.repairable.extend(&parts);
         })?;
         self.await_repair();
         writer.truncate_to(kept.next, &config)?;
         let mut fill = || -> Result<(), Box<dyn Error + Send + Sync>> {
-            let batches = follower_batches(placeholder(kept, &epochs)?)?;
-            writer.append_as_follower(&batches, &config, self.segments.active().created_ms())?;
-            Ok(self.segments.active().sync_data()?)
+            for part in &parts {
+                let batches = follower_batches(placeholder(*part, &epochs)?)?;
+                writer.append_as_follower(
+                    &batches,
+                    &config,
+                    self.segments.active().created_ms(),
+                )?;
+                self.segments.active().sync_data()?;
+            }
+            Ok(())
         };
         let filled =
             fill().map_err(io::Error::other).map_err(StorageError::io("truncate", self.folder()));
         filled.inspect_err(|error| self.dir().fail(error))?;
-        epochs.truncate_from_end(kept.next);
-        self.epochs.replace(epochs);
         self.set_high_watermark(high_watermark);
         Ok(())
     }

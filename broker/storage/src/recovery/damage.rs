@@ -92,9 +92,11 @@ impl Recovery<'_> {
         segment: &Segment,
         position: u64,
         next: &ScannedBatch,
-        epochs: &LeaderEpochs,
+        epochs: &mut LeaderEpochs,
     ) -> Result<Arc<Segment>, StorageError> {
         let lost = OffsetRange { first: segment.end_offset(), next: next.header.base_offset };
+        let knows_epochs =
+            self.find_lost_epochs(segment, position..next.position, &next.header, epochs);
         let path = segment.file().path();
         let mut aside = path.as_os_str().to_owned();
         aside.push(".tmp");
@@ -114,7 +116,9 @@ impl Recovery<'_> {
             file.sync_data()
         };
         self.note_missing(lost)?;
-        self.note_repairable(lost)?;
+        if knows_epochs {
+            self.note_repairable(lost)?;
+        }
         write().map_err(StorageError::io("repair", path))?;
         let mut discard = self.discard(Reason::Repair { valid_until: lost.first });
         discard.middle(segment.file(), position..next.position, lost.first..lost.next, &aside)?;
@@ -122,6 +126,40 @@ impl Recovery<'_> {
         let (base_offset, now_ms) = (segment.base_offset(), self.options.now_ms);
         let opened = Segment::open(&self.file_system, self.folder, base_offset, now_ms);
         opened.map(Arc::new).map_err(StorageError::io("open", path))
+    }
+
+    /// Whether the leader epochs of damaged bytes are certain, which lie between the segment's
+    /// valid batches and `next`. If not, the log cannot be compared with others.
+    pub(super) fn find_lost_epochs(
+        &self,
+        segment: &Segment,
+        damaged: Range<u64>,
+        next: &BatchHeader,
+        epochs: &mut LeaderEpochs,
+    ) -> bool {
+        let first = segment.end_offset();
+        let known = epochs.epoch_for_offset(first);
+        if next.base_offset <= self.epochs_checked_until.get()
+            || known == Some(next.partition_leader_epoch)
+        {
+            return true;
+        }
+        // Of a single batch whose offset and length are right, the epoch beside them is believed.
+        let single = BatchScan::new(segment.file(), damaged.start, damaged.end, 0).next_batch();
+        let single = single
+            .ok()
+            .flatten()
+            .filter(|batch| batch.end() == damaged.end && batch.header.base_offset == first);
+        let possible = known.unwrap_or(0)..=next.partition_leader_epoch;
+        let stored = single.map(|batch| batch.header.partition_leader_epoch);
+        let only = (possible.start() == possible.end()).then_some(next.partition_leader_epoch);
+        let Some(epoch) = only.or(stored).filter(|epoch| possible.contains(epoch)) else {
+            return false;
+        };
+        if known != Some(epoch) {
+            epochs.assign(epoch, first);
+        }
+        true
     }
 
     /// Puts an empty batch in the place of records that are missing at a segment's end, or leaves a

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use ottla_protocol::record_batch::BatchHeader;
 use tracing::warn;
 
 use super::super::error::StorageError;
@@ -45,7 +46,7 @@ impl Recovery<'_> {
             }
             let next_base = segments.get(number + 1).map(|next| next.base_offset());
             let failure = self.rescan(&segment, next_base, &mut producers, epochs)?;
-            let is_cut = failure.is_some();
+            let (is_cut, mut is_repairable) = (failure.is_some(), false);
             // Whether missing bytes were once complete. If so, this is damage: what follows is
             // kept, and `fill` puts an empty batch in the gap. If not, the log ends here.
             let mut was_whole =
@@ -61,6 +62,12 @@ impl Recovery<'_> {
                     let before = segments.get(..number).unwrap_or_default();
                     producers = snapshots.replay(before, segment.base_offset())?;
                     continue;
+                }
+                if was_whole && let Some(next) = later.first() {
+                    let length = segment.file().length().map_err(segment.error("read"))?;
+                    let next = first_header(next);
+                    is_repairable =
+                        self.find_lost_epochs(&segment, failure.position..length, &next, epochs);
                 }
                 self.cut(&segment, failure.position, segment.end_offset())?;
             }
@@ -79,7 +86,7 @@ impl Recovery<'_> {
             } else if was_whole && segment.end_offset() <= next.base_offset() {
                 let lost = OffsetRange { first: segment.end_offset(), next: next.base_offset() };
                 self.fill(&segment, lost.next, epochs)?;
-                if is_cut && segment.end_offset() == lost.next {
+                if is_repairable && segment.end_offset() == lost.next {
                     self.note_repairable(lost)?;
                 }
                 unless_full(segment.seal().map_err(segment.error("close the indexes of")))?;
@@ -267,6 +274,14 @@ impl Recovery<'_> {
             None => Ok(()),
         }
     }
+}
+
+/// Of a segment without a valid one, only the offset is known, and any epoch is possible.
+fn first_header(segment: &Segment) -> BatchHeader {
+    let first = BatchScan::new(segment.file(), 0, u64::MAX, 0).next_batch().ok().flatten();
+    let partition_leader_epoch =
+        first.map_or(i32::MAX, |first| first.header.partition_leader_epoch);
+    BatchHeader { base_offset: segment.base_offset(), partition_leader_epoch, ..Default::default() }
 }
 
 /// The last offset of the valid batch at a segment's base offset; the base offset if there is none.

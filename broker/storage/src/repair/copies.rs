@@ -25,8 +25,6 @@ pub struct WantedBatches {
     /// Compaction may have removed transactions before this offset without a trace, so the other
     /// replica has to know whether they were aborted.
     pub decided_offset: i64,
-    /// The log was opened without these batches, so it may not know their leader epochs.
-    pub is_placeholder: bool,
 }
 
 /// All that a log has of the wanted offsets before `end_offset`.
@@ -81,7 +79,7 @@ impl Log {
         self.verify_reads_at(offset);
         let request =
             LogReadRequest { offset, max_bytes: COPY_BYTES, min_one_batch: true, upper_bound };
-        let read = |request| reader::read(&segments, &|| self.certain_epochs(), 0, request);
+        let read = |request| reader::read(&segments, &|| self.epochs().epochs(), 0, request);
         let first_only = LogReadRequest { max_bytes: 0, upper_bound: offsets.end, ..request };
         // Without a batch before the bound, the one that crosses it may be a placeholder.
         let found = read(request)
@@ -150,7 +148,7 @@ impl Log {
         let decided_offset =
             if self.may_have_gaps() && !is_placeholder { self.last_stable_offset() } else { 0 };
         let (Range { start, end }, size_bytes) = (offsets.clone(), damage.size_bytes());
-        let copy = source(&WantedBatches { offsets, size_bytes, decided_offset, is_placeholder })?;
+        let copy = source(&WantedBatches { offsets, size_bytes, decided_offset })?;
         // The empty batch that ends a rewritten segment has the last offset of a removed batch.
         let next = self.segment_with(end).and_then(|segment| segment.find_batch(end).ok()?);
         let removed_end = next.filter(|next| next.header.records_count == 0).map(|_| end + 1);

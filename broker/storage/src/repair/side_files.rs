@@ -1,10 +1,8 @@
-//! The last step after a placeholder was replaced. Recovery has worked out producers, aborted
-//! transactions and leader epochs without the lost batches, so all of that is done again from there
-//! on. `damaged-offsets` names the range until then, so that a crash repeats this step.
+//! The last step after a placeholder was replaced. Recovery has worked out producers and aborted
+//! transactions without the lost batches, so that is done again from there on. `damaged-offsets`
+//! names the range until then, so that a crash repeats this step.
 
 use crate::error::StorageError;
-use crate::formats::checkpoints::OffsetRange;
-use crate::formats::leader_epochs::{EpochEntry, LeaderEpochs};
 use crate::log::Log;
 use crate::log::producers::ProducerState;
 use crate::log::segments::segments_from;
@@ -17,8 +15,6 @@ use crate::segment::batch_scan::ScanError;
 struct Replayed {
     position: u64,
     aborted: Vec<AbortedEntry>,
-    /// Of the repaired batches.
-    epochs: Vec<EpochEntry>,
 }
 
 impl Replayed {
@@ -26,7 +22,6 @@ impl Replayed {
         &mut self,
         segment: &Segment,
         producers: &mut ProducerState,
-        repaired: &[OffsetRange],
     ) -> Result<(), StorageError> {
         let invalid = |error| segment.scan_failed(error);
         if let Some(known) = segment.damage().first() {
@@ -38,11 +33,6 @@ impl Replayed {
                 return Err(invalid(ScanError::damaged(batch.position, &batch.extent().offsets)));
             }
             self.aborted.extend(producers.append_scanned(segment, &batch)?);
-            let start_offset = batch.header.base_offset;
-            if repaired.iter().any(|range| (range.first..range.next).contains(&start_offset)) {
-                let leader_epoch = batch.header.partition_leader_epoch;
-                self.epochs.push(EpochEntry { leader_epoch, start_offset });
-            }
             self.position = batch.end();
         }
         Ok(())
@@ -58,7 +48,7 @@ impl Log {
             gone.extend(self.find_placeholder(range)?.is_none().then_some(range));
         }
         if let Some(first) = gone.first()
-            && self.replay_from(first.first, &gone)?
+            && self.replay_from(first.first)?
         {
             self.prepare_checkpoint()?;
             let writer = self.writer()?;
@@ -70,7 +60,7 @@ impl Log {
     }
 
     /// Returns `false` if the log has changed meanwhile. Appends wait only for the last batches.
-    fn replay_from(&self, offset: i64, repaired: &[OffsetRange]) -> Result<bool, StorageError> {
+    fn replay_from(&self, offset: i64) -> Result<bool, StorageError> {
         let mut writer = self.writer()?;
         let (segments, truncations) = (self.segments().load_full(), self.offsets().truncations);
         let Some(mut segment) = segments_from(&segments, offset).first().cloned() else {
@@ -81,17 +71,16 @@ impl Log {
         let mut producers = ProducerState::new(before);
         loop {
             let mut replayed = Replayed::default();
-            let read = replayed.read_on(&segment, &mut producers, repaired);
+            let read = replayed.read_on(&segment, &mut producers);
             let mut writer = self.writer()?;
             if self.offsets().truncations != truncations || !self.has_segment(&segment) {
                 return Ok(false);
             }
-            read.and_then(|()| replayed.read_on(&segment, &mut producers, repaired))?;
+            read.and_then(|()| replayed.read_on(&segment, &mut producers))?;
             let has_changed = segment.state().read().aborted.entries() != replayed.aborted;
             if has_changed {
                 segment.replace_aborted(replayed.aborted)?;
             }
-            self.add_epochs(replayed.epochs);
             producers.transactions().advance_high_watermark(self.high_watermark());
             let base_offset = segment.base_offset();
             let next = segments_from(&self.segments().load(), base_offset).get(1).cloned();
@@ -106,19 +95,6 @@ impl Log {
             };
             writer.producers().snapshots().write(next.base_offset(), producers.producers())?;
             segment = next;
-        }
-    }
-
-    fn add_epochs(&self, mut entries: Vec<EpochEntry>) {
-        let known = self.epochs().epochs();
-        entries
-            .retain(|entry| known.epoch_for_offset(entry.start_offset) < Some(entry.leader_epoch));
-        if !entries.is_empty() {
-            entries.extend(known.entries());
-            entries.sort_by_key(|entry| (entry.start_offset, entry.leader_epoch));
-            let mut epochs = LeaderEpochs::from_entries(entries);
-            epochs.truncate_from_start(self.local_start_offset());
-            self.epochs().replace(epochs);
         }
     }
 }

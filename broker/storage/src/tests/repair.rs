@@ -353,11 +353,11 @@ fn a_truncation_into_damage_keeps_waiting_for_the_records_before_it() {
     for restarts in [false, true] {
         let (own, other) = (Replica::filled(), Replica::filled());
         [12, 14, 16].into_iter().for_each(|offset| own.flip_batch(offset));
-        let own = if restarts { own.restarted() } else { own };
         own.scrub();
         own.log.truncate_to(16).unwrap();
+        let own = if restarts { own.restarted() } else { own };
         assert_eq!((own.log.log_end_offset(), own.log.latest_leader_epoch()), (16, Some(1)));
-        assert_eq!(own.damage(), [(12, 16)]);
+        assert_eq!(own.damage(), [(12, 14), (14, 16)]);
         own.repair_from(&other);
         assert_eq!(offsets_of(&own.log), (0..16).collect::<Vec<_>>());
     }
@@ -387,4 +387,12 @@ fn the_files_of_version_1_are_read() {
     assert_eq!(own.damage(), [(8, 10)]);
     let expected = ScrubPosition { log: own.fixture.topic_partition(), offset: 12 };
     assert_eq!(ScrubPosition::read(own.log.dir()), Some(expected));
+}
+
+#[test]
+fn damage_that_hides_the_start_of_an_epoch_counts_as_missing() {
+    let own = Replica::filled();
+    [12, 14].into_iter().for_each(|offset| own.flip_batch(offset));
+    std::fs::remove_file(own.fixture.path("leader-epoch-checkpoint")).unwrap();
+    assert_eq!(missing(&own.restarted().log), [(12, 16)]);
 }

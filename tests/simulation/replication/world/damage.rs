@@ -1,8 +1,8 @@
 //! Records rot, and a scrub, a follower or a start finds them. A damaged record keeps its value, so
 //! that the invariants can tell which one it was; no simulated broker reads that value.
 //!
-//! A log that has lost its end, or restarts with missing records, is not simulated: in the product
-//! it leaves the ISR, like one that has lost its disk.
+//! A log that restarts with missing records is not simulated: one that has lost its end, or the
+//! start of a leader epoch. In the product it leaves the ISR, like one that has lost its disk.
 
 use std::ops::Range;
 
@@ -132,6 +132,7 @@ impl ReplicationWorld {
 
     /// A start checks the log from its recovery point on, and sometimes all of it.
     pub(super) fn recover_damage(&mut self, at: usize) {
+        let guesses_epochs = self.has_bug(ReplicationBug::HiddenEpoch);
         let Broker { id, ref mut log, .. } = self.brokers[at];
         for damage in log.damage.values_mut().filter(|damage| **damage == Damage::Known) {
             *damage = Damage::Silent;
@@ -142,17 +143,15 @@ impl ReplicationWorld {
             if damage != Damage::Silent || !is_checked || range.end == log.records.len() {
                 continue;
             }
-            log.mark(range.clone(), Damage::Placeholder { first: range.start });
             // Beyond the recovery point, only the batches say where an epoch begins.
-            let mut hides_epoch = false;
-            for offset in range.start.max(log.recovery_point).max(1)..range.end {
-                let epoch = log.records[offset - 1].epoch;
-                hides_epoch |= std::mem::replace(&mut log.records[offset].epoch, epoch) != epoch;
+            let unstored = range.start.max(log.recovery_point).max(1)..range.end;
+            let begins_epoch = |at: usize| log.records[at].epoch != log.records[at - 1].epoch;
+            if unstored.clone().any(begins_epoch) && !guesses_epochs {
+                continue;
             }
+            unstored.for_each(|at| log.records[at].epoch = log.records[at - 1].epoch);
+            log.mark(range.clone(), Damage::Placeholder { first: range.start });
             self.trace(|| format!("{id} has a placeholder for {range:?}"));
-            if hides_epoch {
-                self.meet(OpenFault::HiddenEpoch);
-            }
         }
     }
 
@@ -164,10 +163,10 @@ impl ReplicationWorld {
         stop.map_or(usize::MAX, |(stop, _)| stop - offset)
     }
 
-    /// Where a truncation to `offset` really cuts: a damaged range goes as a whole. `None` if it
-    /// fails, because it has to read the producers from a segment with damage.
+    /// Prepares a truncation, which leaves a placeholder for the first part of a damaged range.
+    /// `None` if it fails, because it has to read the producers from a segment with damage.
     pub(super) fn cut_with_damage(&mut self, at: usize, offset: i64) -> Option<i64> {
-        let Broker { id, ref log, .. } = self.brokers[at];
+        let log = &self.brokers[at].log;
         if !log.is_damaged() || !(0..log.end()).contains(&offset) {
             return Some(offset);
         }
@@ -176,16 +175,10 @@ impl ReplicationWorld {
         let hit = ranges.find(|(range, damage)| damage.stops_readers() && range.contains(&wanted));
         let cut = hit.map_or(wanted, |(range, _)| range.start);
         let mut kept = log.damage.range(cut - cut % SEGMENT..cut);
-        if let Some((&blocking, _)) = kept.find(|(_, damage)| **damage == Damage::Known) {
-            if self.now > self.faults_until + 2_000 && !self.has_other_copy(at, blocking) {
-                self.meet(OpenFault::BlockedCut);
-            }
+        if kept.any(|(_, damage)| *damage == Damage::Known) {
             return None;
         }
-        if cut < wanted {
-            self.trace(|| format!("{id} truncates to {cut} instead of {wanted}"));
-            self.meet(OpenFault::WidenedCut);
-        }
-        Some(cut as i64)
+        self.brokers[at].log.mark(cut..wanted, Damage::Placeholder { first: cut });
+        Some(if self.has_bug(ReplicationBug::WidenedCut) { cut as i64 } else { offset })
     }
 }

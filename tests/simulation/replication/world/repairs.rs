@@ -1,23 +1,25 @@
 //! A replica asks the others for its damaged records, one after the other, and writes the answer.
-//! [`SharedRecord`], [`sources`] and [`awaited_source`] are the product's.
+//! [`EpochRange`], [`sources`] and [`awaited_source`] are the product's.
 
 use std::ops::Range;
 
-use ottla_broker::replication::rules::repair::{Refusal, SharedRecord, awaited_source, sources};
+use ottla_broker::replication::rules::repair::{EpochRange, Refusal, awaited_source, sources};
 
 use super::*;
 
 #[derive(Clone, Debug)]
 pub(super) struct CopyRequest {
     id: u64,
-    offsets: Range<usize>,
-    pub(super) shared: SharedRecord,
+    records: EpochRange,
 }
+
+/// A refusal comes with the offset from which the replica may have the records.
+type Copied = Result<Batches, (Refusal, usize)>;
 
 #[derive(Clone, Debug)]
 pub(super) enum RepairEvent {
     Request { from: usize, request: CopyRequest },
-    Reply { id: u64, copied: Result<Batches, Refusal> },
+    Reply { id: u64, copied: Copied },
     Write { id: u64 },
 }
 
@@ -32,20 +34,16 @@ pub(super) struct Repair {
     /// The source whose reply is awaited, and until when.
     asked: Option<(BrokerId, u64)>,
     refusals: Vec<(BrokerId, Refusal)>,
-    copied: Vec<Record>,
+    /// The lowest offset that those name.
+    lost_until: usize,
+    /// `None` for a record that no replica has.
+    copied: Vec<Option<Record>>,
 }
 
 impl Log {
-    fn epoch_at(&self, offset: i64) -> Option<i32> {
-        let mut entries = self.epochs.entries().iter();
-        entries.rfind(|entry| entry.start_offset <= offset).map(|entry| entry.leader_epoch)
-    }
-
-    pub(super) fn request(&self, offsets: Range<usize>, damage: Damage) -> CopyRequest {
+    fn request(&self, offsets: Range<usize>) -> CopyRequest {
         let wanted = offsets.start as i64..offsets.end as i64;
-        let epoch_at = |offset| self.epoch_at(offset);
-        let shared = SharedRecord::of(&wanted, damage != Damage::Known, self.end(), epoch_at);
-        CopyRequest { id: 0, offsets, shared }
+        CopyRequest { id: 0, records: EpochRange::first_of(wanted, self.epochs.entries()) }
     }
 }
 
@@ -57,7 +55,7 @@ impl ReplicationWorld {
         if let Some(repair) = &broker.repair {
             if repair.asked.is_some_and(|(_, until)| until <= self.now) {
                 let id = repair.request.id;
-                self.take_reply(at, id, Err(Refusal::Unavailable));
+                self.take_reply(at, id, Err((Refusal::Unavailable, usize::MAX)));
             }
             return;
         }
@@ -70,13 +68,14 @@ impl ReplicationWorld {
             return;
         }
         let repair = Repair {
-            request: broker.log.request(offsets.clone(), damage),
+            request: broker.log.request(offsets.clone()),
             offsets,
             damage,
             cuts: broker.log.cuts,
             image: Arc::clone(&broker.image),
             asked: None,
             refusals: Vec::new(),
+            lost_until: usize::MAX,
             copied: Vec::new(),
         };
         self.ask_next_source(at, repair);
@@ -116,62 +115,69 @@ impl ReplicationWorld {
     }
 
     /// Only a placeholder is given up. Other damage stays, and keeps stopping readers.
-    fn give_up_if_lost(&mut self, at: usize, state: &PartitionImage, repair: Repair) {
-        let Repair { offsets, damage, cuts, request, mut refusals, .. } = repair;
+    fn give_up_if_lost(&mut self, at: usize, state: &PartitionImage, mut repair: Repair) {
         if self.has_bug(ReplicationBug::GiveUpOnUnavailable) {
-            refusals.retain(|(_, refusal)| *refusal != Refusal::Unavailable);
+            repair.refusals.retain(|(_, refusal)| *refusal != Refusal::Unavailable);
         }
-        let Broker { id, ref mut log, .. } = self.brokers[at];
-        let awaited = awaited_source(state, &refusals, self.settings.unclean_allowed);
-        if awaited.is_none() && damage != Damage::Known && log.cuts == cuts {
-            log.mark(offsets.clone(), Damage::Missing);
-            self.trace(|| format!("{id} gives up {offsets:?}: {refusals:?}"));
-            self.check_dropped(at, offsets.clone());
-            if self.violation.is_some() {
-                self.explain_refusals(at, offsets, request.shared);
-            }
+        let awaited = awaited_source(state, &repair.refusals, self.settings.unclean_allowed);
+        if awaited.is_none() && repair.damage != Damage::Known {
+            let end = if self.has_bug(ReplicationBug::GiveUpWholeRange) {
+                repair.offsets.end
+            } else {
+                repair.lost_until.min(repair.request.records.offsets.end as usize)
+            };
+            repair.copied.resize(end - repair.offsets.start, None);
+            self.ask_for_rest(at, repair);
         }
     }
 
     /// The first of the wanted records, as far as they are intact.
-    fn copy_for_repair(&mut self, at: usize, request: &CopyRequest) -> Result<Batches, Refusal> {
+    fn copy_for_repair(&mut self, at: usize, request: &CopyRequest) -> Copied {
         let trusts_offsets = self.has_bug(ReplicationBug::NoSharedRecordCheck);
         let verifies = !self.has_bug(ReplicationBug::CopyUnverified);
         let Broker { log, disk, image, .. } = &mut self.brokers[at];
         if disk.is_stalled() || image.topics.is_empty() {
-            return Err(Refusal::Unavailable);
+            return Err((Refusal::Unavailable, usize::MAX));
         }
-        let Range { start, end } = request.offsets;
-        let is_shared = request.shared.is_in(log.end(), |offset| log.epoch_at(offset));
-        if !(is_shared || trusts_offsets) || end > log.records.len() {
-            return Err(Refusal::Absent);
+        let mut shared = request.records.shared_with(log.end(), log.epochs.entries());
+        if trusts_offsets && request.records.offsets.end <= log.end() {
+            shared = Some(request.records.offsets.clone());
         }
+        let shared = shared.ok_or((Refusal::Absent, usize::MAX))?;
+        let (start, end) = (shared.start as usize, shared.end as usize);
         if verifies {
             log.verify(start..end);
         }
         let stop = log.damage.range(start..end).find(|(_, damage)| **damage != Damage::Silent);
         let count = stop.map_or(end, |(offset, _)| *offset) - start;
-        if count == 0 { Err(Refusal::Damaged) } else { Ok(log.read(start, count)) }
+        let intact = (start..end).find(|offset| !log.damage.contains_key(offset)).unwrap_or(end);
+        if count == 0 { Err((Refusal::Damaged, intact)) } else { Ok(log.read(start, count)) }
     }
 
-    fn take_reply(&mut self, at: usize, id: u64, copied: Result<Batches, Refusal>) {
+    fn take_reply(&mut self, at: usize, id: u64, copied: Copied) {
         let is_awaited = |repair: &mut Repair| repair.request.id == id && repair.asked.is_some();
         let Some(mut repair) = self.brokers[at].repair.take_if(is_awaited) else { return };
         let source = repair.asked.take().map(|(source, _)| source);
         let batches = match copied {
             Ok(batches) => batches,
-            Err(refusal) => {
+            Err((refusal, end)) => {
+                repair.lost_until = repair.lost_until.min(end);
                 repair.refusals.extend(source.map(|source| (source, refusal)));
                 return self.ask_next_source(at, repair);
             }
         };
         self.check_accepted(at, &batches);
-        repair.copied.extend(batches.records);
-        let broker = &mut self.brokers[at];
+        repair.copied.extend(batches.records.into_iter().map(Some));
+        self.ask_for_rest(at, repair);
+    }
+
+    fn ask_for_rest(&mut self, at: usize, mut repair: Repair) {
+        let (broker, id) = (&mut self.brokers[at], repair.request.id);
         let rest = repair.offsets.start + repair.copied.len()..repair.offsets.end;
         // A placeholder is replaced as a whole.
         if repair.damage != Damage::Known && !rest.is_empty() {
-            repair.request = broker.log.request(rest, repair.damage);
+            repair.request = broker.log.request(rest);
+            repair.lost_until = usize::MAX;
             repair.image = Arc::clone(&broker.image);
             repair.refusals.clear();
             return self.ask_next_source(at, repair);
@@ -190,17 +196,14 @@ impl ReplicationWorld {
         if (log.cuts != repair.cuts && !ignores_cuts) || offsets.end > log.records.len() {
             return self.trace(|| format!("{id} drops its copy of {offsets:?}"));
         }
-        self.trace(|| format!("{id} repairs {offsets:?}"));
-        self.check_history(at, offsets.start, &repair.copied);
-        let log = &mut self.brokers[at].log;
-        log.damage.retain(|offset, _| !offsets.contains(offset));
-        if log.records[offsets.clone()] != repair.copied {
-            // The copies show where an epoch begins. A leader's own may have no record yet.
-            log.records[offsets].copy_from_slice(&repair.copied);
-            let latest = log.epochs.latest();
-            log.rebuild_epochs();
-            if let Some(latest) = latest {
-                log.epochs.assign(latest.leader_epoch, latest.start_offset);
+        self.trace(|| format!("{id} repairs {offsets:?} with {:?}", repair.copied));
+        for (offset, copy) in offsets.zip(repair.copied) {
+            if let Some(copy) = copy {
+                self.check_history(at, offset, &[copy]);
+                self.brokers[at].log.damage.remove(&offset);
+            } else {
+                self.check_dropped(at, offset..offset + 1);
+                self.brokers[at].log.damage.insert(offset, Damage::Missing);
             }
         }
     }

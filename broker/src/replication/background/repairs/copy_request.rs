@@ -3,7 +3,6 @@
 //! This uses DescribeCluster with tagged fields that Kafka does not have. 10005 has JSON: a
 //! [`CopyRequest`], and in the response a [`CopyReply`]. 10006 in the response has the batches.
 
-use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -18,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use crate::peers::Peers;
 use crate::replication::partition::Partition;
 use crate::replication::replica_manager::ReplicaManager;
-use crate::replication::rules::repair::{Refusal, SharedRecord};
+use crate::replication::rules::repair::{EpochRange, Refusal};
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -28,10 +27,9 @@ pub(crate) struct CopyRequest {
     topic: String,
     topic_id: TopicId,
     partition: i32,
-    pub(super) offsets: Range<i64>,
+    pub(super) records: EpochRange,
     size_bytes: u64,
     decided_offset: i64,
-    shared: SharedRecord,
 }
 
 /// See [`CopiedBatches`].
@@ -57,14 +55,12 @@ impl From<Refusal> for Refused {
 
 impl CopyRequest {
     pub(super) fn new(partition: &Partition, log: &Log, wanted: &WantedBatches) -> Self {
-        let WantedBatches { offsets, size_bytes, decided_offset, is_placeholder } = wanted.clone();
-        let epoch_at = |offset| log.leader_epoch_for_offset(offset);
+        let WantedBatches { offsets, size_bytes, decided_offset } = wanted.clone();
         Self {
             topic: partition.topic_partition().topic.to_string(),
             topic_id: partition.topic_id(),
             partition: partition.topic_partition().partition,
-            shared: SharedRecord::of(&offsets, is_placeholder, log.log_end_offset(), epoch_at),
-            offsets,
+            records: EpochRange::first_of(offsets, &log.leader_epochs()),
             size_bytes,
             decided_offset,
         }
@@ -103,14 +99,11 @@ impl CopyRequest {
         let held = held.filter(|held| held.topic_id() == self.topic_id && !held.log().is_stalled());
         let log = held.ok_or(Refusal::Unavailable)?.log().local();
         let before = log.offsets();
-        if !self.shared.is_in(before.end, |offset| log.leader_epoch_for_offset(offset)) {
-            return Err(Refusal::Absent.into());
-        }
+        let shared = self.records.shared_with(before.end, &log.leader_epochs());
         let copied = log.copy_for_repair(&WantedBatches {
-            offsets: self.offsets.clone(),
+            offsets: shared.ok_or(Refusal::Absent)?,
             size_bytes: self.size_bytes,
             decided_offset: self.decided_offset,
-            is_placeholder: false,
         });
         match copied {
             _ if log.offsets().truncations != before.truncations => {
