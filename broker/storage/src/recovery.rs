@@ -96,6 +96,7 @@ pub(super) fn open_in(
             missing: RefCell::default(),
             repairable: RefCell::default(),
             epochs_checked_until: Cell::new(0),
+            last_gap: Cell::default(),
         };
         recovery.run(is_new)
     };
@@ -141,6 +142,9 @@ struct Recovery<'a> {
     repairable: RefCell<Vec<OffsetRange>>,
     /// The inventory confirms the stored epochs up to here.
     epochs_checked_until: Cell<i64>,
+    /// Where a gap before the last batch begins. Nothing tells whether compaction has left it or
+    /// the batch's offset is damaged, so the batch is fetched again if another replica has it.
+    last_gap: Cell<Option<i64>>,
 }
 
 impl Recovery<'_> {
@@ -181,13 +185,16 @@ impl Recovery<'_> {
         offsets.recovery_point = start.max(end.min(self.options.recovery_point));
         let mut producers = ProducerStateManager::new(producers, snapshots);
         producers.find_unreplicated(&segments, offsets.high_watermark)?;
+        let mut missing = self.forget_outdated_missing(start, end)?;
+        missing.extend(self.last_gap.get().map(|first| OffsetRange { first, next: first }));
+        missing.sort_by_key(|range| range.first);
         let log = LoadedLog {
             segments,
             producers,
             epochs,
             epochs_are_dirty,
             offsets,
-            losses: Losses::new(self.forget_outdated_missing(start, end)?, self.repairable.take()),
+            losses: Losses::new(missing, self.repairable.take()),
         };
         Ok(Recovered { topic_id: self.load_topic_id(start == end)?, has_new_files, log })
     }

@@ -340,8 +340,8 @@ impl Segment {
             .in_order(offsets)
     }
 
-    /// For an offset at which no batch begins. A batch with a damaged offset has that effect too,
-    /// but is out of order with its neighbours.
+    /// Checks the batches around an offset. One whose own offset is damaged looks like a gap that
+    /// compaction has left, but is out of order with its neighbours.
     pub(crate) fn check_order_at(&self, offset: i64) -> Result<(), ScanError> {
         let (whole, intact) = (self.extent(), self.intact_around(offset)?);
         if offset >= whole.offsets.end {

@@ -29,7 +29,7 @@ pub struct ScrubProgress {
     pub damaged_ranges: usize,
     /// In segments.
     pub rebuilt_indexes: usize,
-    /// Some of the replicas that were not checked, each with the cause.
+    /// Sentences about some of the replicas that were not checked, or have lost records.
     pub failures: Vec<String>,
     pub is_finished: bool,
 }

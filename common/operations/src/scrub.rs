@@ -103,7 +103,7 @@ impl Scrub {
             status.rebuilt_indexes += progress.rebuilt_indexes;
             status.problems.extend(report.damage.iter().map(|damage| damage.sentence(id.0)));
             let unchecked = progress.failures.iter();
-            status.problems.extend(unchecked.map(|why| format!("broker {id} cannot check {why}")));
+            status.problems.extend(unchecked.map(|why| format!("on broker {id}, {why}")));
             if let Some(Failure::Silent(why) | Failure::Refused(why)) = failure {
                 status.problems.push(format!("the replicas on broker {id} are unchecked: {why}"));
             }

@@ -263,3 +263,14 @@ async fn reads_from_the_disk_are_verified_if_that_is_on() {
     }
     site.brokers.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_start_does_not_believe_a_damaged_offset_of_the_last_batch() {
+    let mut site = Site::start(&[1, 2, 3]).await;
+    for (id, within) in [(1, 6), (2, 1)] {
+        site.brokers.stop_broker(id).await.unwrap();
+        site.damage(id, RECORDS - 1, within, 1);
+        site.brokers.start_broker(id).await.unwrap();
+    }
+    site.stop_when_intact().await;
+}

@@ -28,6 +28,8 @@ pub(crate) struct Losses {
     /// Changed under the writer's lock.
     ranges: Mutex<Ranges>,
     is_awaiting: AtomicBool,
+    /// The awaited batches may end transactions that began before them.
+    may_lack_markers: AtomicBool,
 }
 
 /// Both are in order, and have no range in common.
@@ -49,7 +51,11 @@ impl Losses {
     pub(crate) fn new(mut missing: Vec<OffsetRange>, repairable: Vec<OffsetRange>) -> Self {
         missing.retain(|range| !repairable.contains(range));
         let ranges = Mutex::new(Ranges { missing, repairable });
-        Self { ranges, is_awaiting: AtomicBool::new(false) }
+        Self {
+            ranges,
+            is_awaiting: AtomicBool::new(false),
+            may_lack_markers: AtomicBool::new(false),
+        }
     }
 
     pub(super) fn clear_missing(&self) {
@@ -90,6 +96,15 @@ impl Log {
 
     /// For a log that has other replicas, before it is served.
     pub fn await_repair(&self) {
+        self.await_with(&mut self.writer.lock());
+    }
+
+    fn await_with(&self, writer: &mut LogWriter) {
+        // Only markers set the coordinator epoch.
+        let has_markers =
+            writer.producers().entries().any(|(_, entry)| entry.coordinator_epoch >= 0);
+        let has_transactions = has_markers || self.open_transactions() > 0;
+        self.losses.may_lack_markers.fetch_or(has_transactions, Ordering::SeqCst);
         self.losses.is_awaiting.store(self.has_repairable_loss(), Ordering::SeqCst);
     }
 
@@ -115,7 +130,12 @@ impl Log {
 
     /// A lost batch may be the marker of a transaction anywhere before it.
     pub(super) fn check_transactions_known(&self) -> Result<(), StorageError> {
-        self.awaited_offsets().first().map_or(Ok(()), |range| Err(self.awaiting(*range)))
+        match self.awaited_offsets().first() {
+            Some(range) if self.losses.may_lack_markers.load(Ordering::SeqCst) => {
+                Err(self.awaiting(*range))
+            }
+            _ => Ok(()),
+        }
     }
 
     fn awaiting(&self, range: OffsetRange) -> StorageError {
@@ -150,7 +170,7 @@ impl Log {
             ranges.repairable.retain(|range| range.first < kept.first);
             ranges.repairable.extend(&parts);
         })?;
-        self.await_repair();
+        self.await_with(writer);
         writer.truncate_to(kept.next, &config)?;
         let mut fill = || -> Result<(), Box<dyn Error + Send + Sync>> {
             for part in &parts {

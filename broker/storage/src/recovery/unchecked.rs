@@ -105,7 +105,8 @@ impl Recovery<'_> {
 
     /// Continues the newest segment as a clean stop left it. Returns `false` if it is not so.
     fn try_resume(&self, segment: &Segment) -> Result<bool, StorageError> {
-        if self.expected.is_some_and(|expected| expected.end_if_unchanged(segment).is_none()) {
+        let expected_end = self.expected.map(|expected| expected.end_if_unchanged(segment));
+        if expected_end == Some(None) {
             return Ok(false);
         }
         let length = segment.file().length().map_err(segment.error("read"))?;
@@ -124,7 +125,8 @@ impl Recovery<'_> {
             return Ok(false);
         }
         match segment.resume(self.config.index_interval_bytes) {
-            Ok(()) => Ok(true),
+            // No CRC covers the last batch's offset.
+            Ok(()) => Ok(expected_end.flatten().is_none_or(|end| end == segment.end_offset())),
             Err(error @ StorageError::Io { .. }) => Err(error),
             Err(error) => {
                 warn!(%error, "the newest segment is not as a clean stop leaves it");
@@ -265,6 +267,11 @@ impl Recovery<'_> {
         epochs: &mut LeaderEpochs,
     ) -> Result<(), StorageError> {
         self.note_epoch(epochs, segment, batch);
+        let (header, end_offset) = (&batch.header, segment.end_offset());
+        let is_unconfirmed = header.base_offset > end_offset
+            && header.next_offset() > self.whole_until()
+            && !self.is_deleted_before(header.base_offset);
+        self.last_gap.set(is_unconfirmed.then_some(end_offset));
         let aborted = producers.append_scanned(segment, batch)?;
         let interval = self.config.index_interval_bytes;
         let added = segment.state().write().add_batch(&batch.header, batch.position, interval);

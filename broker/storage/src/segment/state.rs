@@ -152,7 +152,9 @@ impl SegmentState {
         if start == 0 {
             self.first_timestamp = None;
         }
-        let mut scan = BatchScan::new(file, start, self.size, LOOKUP_PIECE_BYTES);
+        // The indexes could not hold a damaged offset.
+        let offsets = base_offset..base_offset.saturating_add(1 << 32);
+        let mut scan = BatchScan::new(file, start, self.size, LOOKUP_PIECE_BYTES).in_order(offsets);
         let invalid = |error: ScanError| error.into_storage_error(file);
         while let Some(batch) = scan.next_batch().map_err(invalid)? {
             // The batch at `start` has its entry already.

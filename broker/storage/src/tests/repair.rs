@@ -88,6 +88,12 @@ impl Replica {
         (0..2).map(|_| self.log.repair(&source, &|_| true, NOW_MS)).sum()
     }
 
+    fn serves_committed(&self) -> bool {
+        let request =
+            LogReadRequest { offset: 0, max_bytes: 0, min_one_batch: true, upper_bound: 2 };
+        self.log.read_committed(request).is_ok()
+    }
+
     /// Where a fetch ends.
     fn read(&self, offset: i64) -> Result<i64, LogReadError> {
         let upper_bound = self.log.log_end_offset();
@@ -276,6 +282,7 @@ fn batches_that_a_start_finds_damaged_come_back_with_their_epochs() {
     std::fs::remove_file(one.fixture.path("leader-epoch-checkpoint")).unwrap();
     let (one, other) = (one.restarted(), other.restarted().restarted());
     assert_eq!((one.read(12).ok(), one.read(14).ok(), missing(&one.log)), (Some(14), None, vec![]));
+    assert!(one.serves_committed(), "it has no transactions");
     assert_eq!((one.repair_from(&other), other.repair_from(&one)), (2, 1));
     for replica in [one, other] {
         assert_eq!((&replica.log.leader_epochs(), &read_all(&replica.log, 0)), (&epochs, &batches));
@@ -313,6 +320,7 @@ fn a_lost_marker_comes_back_wherever_the_repair_is_interrupted() {
         own.flip_batch(5);
         let own = own.restarted();
         assert_ne!(aborted(&own.log), aborted(&other.log));
+        assert!(!own.serves_committed());
         (0..2).for_each(|_| faults.fail(operation, suffix, io::ErrorKind::Other));
         own.repair_from(&other);
         assert!(own.log.is_damaged(), "{suffix}");
@@ -395,4 +403,16 @@ fn damage_that_hides_the_start_of_an_epoch_counts_as_missing() {
     [12, 14].into_iter().for_each(|offset| own.flip_batch(offset));
     std::fs::remove_file(own.fixture.path("leader-epoch-checkpoint")).unwrap();
     assert_eq!(missing(&own.restarted().log), [(12, 16)]);
+}
+
+#[test]
+fn a_raised_offset_moves_neither_a_truncation_nor_the_end_after_a_crash() {
+    let own = Replica::with(LogConfig::default(), |log| {
+        (0..3).for_each(|number| _ = append(log, idempotent(0, 2 * number, 2)).unwrap());
+    });
+    own.flip("00000000000000000000.log", batch_bytes() + 6, 1);
+    assert!(own.log.truncate_to(4).is_err() && own.log.is_suspect());
+    let own = Replica::filled();
+    own.flip(ACTIVE, batch_bytes() + 6, 1);
+    assert_eq!(missing(&own.restarted().log), [(38, 38)]);
 }

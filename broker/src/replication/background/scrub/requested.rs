@@ -2,10 +2,12 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 use ottla_common::types::{BrokerId, TopicId, TopicPartition};
 use ottla_diagnostics::scrub::{ScrubProgress, ScrubReport};
 use ottla_metadata::image::TopicImage;
+use ottla_storage::log::Log;
 use ottla_storage::log_manager::LogManager;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -16,6 +18,9 @@ use crate::replication::background::repairs::{damage_of, has_new_damage};
 /// A failing disk gives many partitions the same problem.
 const LISTED_FAILURES_MAX: usize = 10;
 const LISTED_RANGES_MAX: usize = 100;
+
+const REOPEN_PAUSE: Duration = Duration::from_millis(100);
+const REOPEN_LOOKS_MAX: usize = 50;
 
 type SharedProgress = Arc<Mutex<ScrubProgress>>;
 
@@ -88,7 +93,7 @@ pub(super) async fn run(scrubber: Arc<Scrubber>) {
             Ok(Some(offset)) => job.offset = offset,
             ended => {
                 let failures = &mut job.progress.lock().failures;
-                failures.extend(ended.err().map(|cause| format!("{name}: {cause}")));
+                failures.extend(ended.err().map(|cause| format!("{name} {cause}")));
                 failures.truncate(LISTED_FAILURES_MAX);
                 job.replicas.pop_front();
                 job.offset = i64::MAX;
@@ -99,28 +104,43 @@ pub(super) async fn run(scrubber: Arc<Scrubber>) {
 }
 
 impl Job {
-    /// Returns the segment's base offset; `None` if the replica has no more.
+    /// A move to another directory closes the log for a moment.
+    async fn open_log(&self, scrubber: &Scrubber, name: &TopicPartition) -> Option<Arc<Log>> {
+        for _ in 0..REOPEN_LOOKS_MAX {
+            let log =
+                scrubber.logs.log(name).filter(|log| log.topic_id() == Some(self.topic_id))?;
+            if !log.is_closed() {
+                return Some(log);
+            }
+            tokio::time::sleep(REOPEN_PAUSE).await;
+        }
+        None
+    }
+
+    /// Returns the offset before which the replica has more to check, if it has.
     async fn check_segment(
         &self,
         scrubber: &Arc<Scrubber>,
         name: &TopicPartition,
     ) -> Result<Option<i64>, String> {
-        let log = scrubber.logs.log(name).filter(|log| log.topic_id() == Some(self.topic_id));
-        let log = log.ok_or("its log is offline or has been removed")?;
+        let log = self.open_log(scrubber, name).await.ok_or("is offline or has been removed")?;
         if !log.dir().is_responsive() {
-            return Err("its disk hangs".to_owned());
+            return Err("is on a disk that hangs".to_owned());
         }
         let (before, shared) = (self.progress.lock().checked_bytes, Arc::clone(&self.progress));
         let on_read = move |bytes| shared.lock().checked_bytes += bytes;
         let checked = scrubber.check(&log, self.offset, on_read).await;
         let mut progress = self.progress.lock();
         progress.checked_bytes = before;
-        let Some(checked) = checked.map_err(|error| error.to_string())? else {
+        if log.is_closed() {
+            return Ok(Some(i64::MAX));
+        }
+        let Some(checked) = checked.map_err(|error| format!("cannot be checked: {error}"))? else {
             let lost = log.missing_offsets().into_iter();
             let mut lost =
                 lost.filter(|range| range.first.max(log.local_start_offset()) < range.next);
             return lost.next().map_or(Ok(None), |lost| {
-                Err(format!("it has lost the offsets {} to {}", lost.first, lost.next - 1))
+                Err(format!("has lost the offsets {} to {}", lost.first, lost.next - 1))
             });
         };
         progress.checked_bytes += checked.size_bytes;

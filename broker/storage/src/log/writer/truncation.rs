@@ -90,6 +90,12 @@ impl LogWriter {
         let segments = self.segments.list().load_full();
         let Some(segment) = segments_from(&segments, offset).first() else { return Ok(offset) };
         let tail = segment.tail_from(offset).map_err(|error| self.folder.read_failed(error))?;
+        if segment.intact_around(offset).is_ok() {
+            // A batch with a damaged offset would move the cut.
+            let checked =
+                segment.check_order_at(offset).map_err(|error| segment.scan_failed(error));
+            checked.map_err(|error| self.folder.read_failed(error))?;
+        }
         let start = tail.map_or(offset, |tail| tail.offsets.start.min(offset));
         Ok(start.max(self.offsets.get().start))
     }

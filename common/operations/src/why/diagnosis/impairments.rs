@@ -9,7 +9,8 @@ use crate::why::evidence::{Evidence, names};
 use crate::why::words::{brokers, capital, command};
 
 pub(super) const BEYOND_REPAIR: &str = "Copy the damaged file, and check the disk. Then move the \
-    consumers past these offsets, or give the records up by restarting the partition's brokers.";
+    consumers past these offsets, or give the records up by restarting the partition's brokers. \
+    If they include a transaction's marker, read_committed consumers may get the wrong outcome.";
 
 fn reports(evidence: &Evidence) -> impl Iterator<Item = (i32, &HistoryReport)> {
     let brokers = evidence.brokers.iter().filter(|(id, _)| evidence.depends_on(**id));
@@ -57,9 +58,8 @@ pub(super) fn unusable(evidence: &Evidence) -> Option<Finding> {
             );
         }
         if damage.count() > 0 {
-            let next_step = format!(
-                "Keep the other replicas running for the repair, and check the disk of broker {id}."
-            );
+            let next_step =
+                format!("Start any other replica that is down, and check the disk of broker {id}.");
             return Some(finding.advise(&next_step, command("topics scrub {}", &[&first.topic])));
         }
         disks::add_warnings(evidence, &|broker| broker == id, &mut finding);
