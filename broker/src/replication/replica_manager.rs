@@ -615,6 +615,9 @@ impl ReplicaManager {
             }
             error!(partition = %partition.topic_partition(), %error, "cannot lead or follow");
         }
+        if !missing.is_empty() && partition.is_leader() {
+            log.forget_doubts();
+        }
         // Nothing is committed until the leader has shown that it runs, by clearing the ELR.
         if placed.leader == Some(self.broker_id) && !placed.elr.is_empty() {
             self.candidates.add(partition);

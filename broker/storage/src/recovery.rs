@@ -97,6 +97,7 @@ pub(super) fn open_in(
             repairable: RefCell::default(),
             epochs_checked_until: Cell::new(0),
             last_gap: Cell::default(),
+            is_compacted: Cell::new(dir.cleaner_offset(&topic_partition).is_some()),
         };
         recovery.run(is_new)
     };
@@ -142,9 +143,10 @@ struct Recovery<'a> {
     repairable: RefCell<Vec<OffsetRange>>,
     /// The inventory confirms the stored epochs up to here.
     epochs_checked_until: Cell<i64>,
-    /// Where a gap before the last batch begins. Nothing tells whether compaction has left it or
-    /// the batch's offset is damaged, so the batch is fetched again if another replica has it.
+    /// Where a gap before the last batch begins, in a log that shows no other sign of compaction.
+    /// The batch's offset may be damaged, so it is fetched again if another replica has it.
     last_gap: Cell<Option<i64>>,
+    is_compacted: Cell<bool>,
 }
 
 impl Recovery<'_> {
@@ -170,7 +172,10 @@ impl Recovery<'_> {
 
         let Bounds { start, end } =
             self.settle_bounds(&mut segments, &mut producers, &mut snapshots, &epochs)?;
-        if self.options.is_journal_damaged {
+        // A truncation into damage was interrupted before it wrote the placeholders.
+        let lacks_placeholder =
+            self.repairable.borrow().iter().any(|range| (range.first..range.next).contains(&end));
+        if self.options.is_journal_damaged || lacks_placeholder {
             self.note_doubtful_end(end)?;
         }
         let has_new_files = is_new || segments.is_empty() || may_be_unsynced;

@@ -136,12 +136,15 @@ impl Repair<'_> {
         Ok(())
     }
 
-    /// Returns what is left of the damage if there is a copy, but of another size.
+    /// Returns what is left of the damage if its copy needs a new file.
     fn repair_in_place(
         &mut self,
         segment: &Arc<Segment>,
         mut damage: Extent,
     ) -> Result<Option<Extent>, StorageError> {
+        if segment.has_lost_repair(&damage) {
+            return Ok(Some(damage));
+        }
         loop {
             let corrected = self.with_right_epoch(segment, &damage)?;
             let Some(patch) = corrected.or_else(|| self.fetch(&damage, damage.offsets.start))

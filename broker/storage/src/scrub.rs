@@ -101,8 +101,7 @@ impl Log {
             segment.distrust();
         }
         let damaged_ranges = findings.damage.len();
-        segment.set_own_epochs(findings.has_own_epochs);
-        segment.set_damage(findings.damage);
+        segment.note_findings(findings);
         let has_new_indexes = damaged_ranges == 0 && !indexes.has_passed();
         if has_new_indexes {
             info!(%log, %file, "rebuilding indexes that differ from their segment");

@@ -321,6 +321,7 @@ impl Segment {
         self.file.sync_data()?;
         // Retention uses the file's time where records have no timestamps.
         let _ = self.file_system.set_modified_ms(self.file.path(), modified_ms);
+        self.note_overwritten(position);
         self.known.lock().clear();
         *self.fingerprint.lock() = None;
         self.remove_key_index();

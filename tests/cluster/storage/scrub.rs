@@ -83,6 +83,7 @@ impl Site {
         panic!("broker {id} lacks offset {offset}");
     }
 
+    /// From the leader, which alone answers this version.
     async fn fetch(&self, fetch_offset: i64) -> PartitionData {
         let wanted =
             FetchPartition { fetch_offset, partition_max_bytes: 1 << 20, ..Default::default() };
@@ -90,8 +91,18 @@ impl Site {
             FetchTopic { topic: TOPIC.into(), partitions: vec![wanted], ..Default::default() };
         let request =
             FetchRequest { max_bytes: 1 << 20, topics: vec![topic], ..Default::default() };
-        let response = self.brokers.client(1).await.unwrap().call(12, &request).await.unwrap();
-        response.responses[0].partitions[0].clone()
+        let deadline = Instant::now() + TIMEOUT;
+        loop {
+            for id in 1..=3 {
+                let response =
+                    self.brokers.client(id).await.unwrap().call(10, &request).await.unwrap();
+                let data = response.responses[0].partitions[0].clone();
+                if data.error_code != ErrorCode::NotLeaderOrFollower.code() {
+                    return data;
+                }
+            }
+            assert!(Instant::now() < deadline, "no broker leads");
+        }
     }
 
     async fn scrub(&self) -> ScrubStatus {
@@ -254,10 +265,7 @@ async fn reads_from_the_disk_are_verified_if_that_is_on() {
         site.brokers.stop_broker(1).await.unwrap();
         site.brokers.set_property("log.verify.cold.reads", Some(verifies));
         site.brokers.start_broker_on(1, FileSystem::with_hook(disk.clone())).await.unwrap();
-        let deadline = Instant::now() + TIMEOUT;
-        while site.fetch(40).await.error_code != 0 {
-            assert!(Instant::now() < deadline, "broker 1 does not lead");
-        }
+        assert_eq!(site.fetch(40).await.error_code, 0);
         disk.0.store(true, Ordering::Relaxed);
         assert_eq!(site.fetch(5).await.error_code, code.code());
     }

@@ -65,7 +65,7 @@ pub(crate) fn damage_of(logs: &LogManager, name: &TopicPartition) -> Vec<DamageR
         is_beyond_repair: obstacle.as_ref().is_some_and(|obstacle| obstacle.lost_until.is_some()),
         obstacle: obstacle.map(|obstacle| obstacle.reason),
     };
-    logs.log(name).into_iter().flat_map(|log| log.damage()).map(report).collect()
+    logs.any_log(name).into_iter().flat_map(|log| log.damage()).map(report).collect()
 }
 
 /// Whether the log has damage, or may have, at which no repair has failed yet.
@@ -183,7 +183,7 @@ impl Repairs {
         let topic = image.topic_by_id(partition.topic_id());
         let state = topic.and_then(|topic| topic.partition(partition.topic_partition().partition));
         let state = state.ok_or_else(|| Obstacle::temporary("its other replicas are not known"))?;
-        let (mut refusals, mut lost) = (Vec::new(), request.records.offsets.clone());
+        let (mut refusals, mut lost) = (Vec::new(), request.records.first_offsets.clone());
         for id in sources(state, self.peers.own_id()) {
             match request.send(&self.peers, id).await {
                 Ok(copied) => return Ok(copied),

@@ -10,27 +10,41 @@ use ottla_metadata::image::PartitionImage;
 use ottla_storage::formats::leader_epochs::EpochEntry;
 use serde::{Deserialize, Serialize};
 
-/// Records of one leader epoch. A replica supplies them as far as it has that epoch there.
+/// Records by their offsets and leader epochs. Very old logs of Kafka have no epochs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct EpochRange {
-    pub offsets: Range<i64>,
-    /// `None` in logs from before Kafka had leader epochs.
-    pub leader_epoch: Option<i32>,
+pub struct WantedRecords {
+    /// Those of the first epoch. A refusal says nothing about the others.
+    pub first_offsets: Range<i64>,
+    first_epoch: Option<i32>,
+    end_offset: i64,
+    last_epoch: Option<i32>,
 }
 
-impl EpochRange {
-    /// The first part of `offsets`, in a log with these epochs.
-    pub fn first_of(offsets: Range<i64>, epochs: &[EpochEntry]) -> Self {
-        let begun = epochs.iter().rfind(|entry| entry.start_offset <= offsets.start);
+impl WantedRecords {
+    /// In a log with these epochs.
+    pub fn of(offsets: Range<i64>, epochs: &[EpochEntry]) -> Self {
+        let epoch_at =
+            |offset| Some(epochs.iter().rfind(|entry| entry.start_offset <= offset)?.leader_epoch);
         let next = epochs.iter().find(|entry| entry.start_offset > offsets.start);
-        let end = next.map_or(offsets.end, |next| next.start_offset.min(offsets.end));
-        Self { offsets: offsets.start..end, leader_epoch: begun.map(|entry| entry.leader_epoch) }
+        let first_end = next.map_or(offsets.end, |next| next.start_offset.min(offsets.end));
+        Self {
+            first_offsets: offsets.start..first_end,
+            first_epoch: epoch_at(offsets.start),
+            end_offset: offsets.end,
+            last_epoch: epoch_at(offsets.end - 1),
+        }
     }
 
-    /// The first of these records that another log has too.
+    /// The first of these records that another log has too. The last record decides if it can:
+    /// after Kafka's compaction, replicas may disagree on where in a gap an epoch begins.
     pub fn shared_with(&self, log_end_offset: i64, epochs: &[EpochEntry]) -> Option<Range<i64>> {
-        let held = Self::first_of(self.offsets.start..self.offsets.end.min(log_end_offset), epochs);
-        (held.leader_epoch == self.leader_epoch && !held.offsets.is_empty()).then_some(held.offsets)
+        let start = self.first_offsets.start;
+        let held = Self::of(start..self.end_offset.min(log_end_offset), epochs);
+        if (held.end_offset, held.last_epoch) == (self.end_offset, self.last_epoch) {
+            return Some(start..self.end_offset);
+        }
+        let end = held.first_offsets.end.min(self.first_offsets.end);
+        (held.first_epoch == self.first_epoch && start < end).then_some(start..end)
     }
 }
 
@@ -75,12 +89,13 @@ mod tests {
     fn a_log_with_other_records_at_the_offsets_supplies_nothing() {
         let entry = |leader_epoch, start_offset| EpochEntry { leader_epoch, start_offset };
         let (own, deposed) = ([entry(1, 0), entry(3, 10)], [entry(1, 0)]);
-        let wanted = EpochRange::first_of(5..15, &own);
+        let wanted = WantedRecords::of(5..15, &own);
         assert_eq!(wanted.shared_with(20, &deposed), Some(5..10));
         assert_eq!(wanted.shared_with(7, &deposed), Some(5..7));
+        assert_eq!(wanted.shared_with(20, &[entry(1, 0), entry(3, 12)]), Some(5..15));
         assert_eq!(wanted.shared_with(5, &deposed), None);
         assert_eq!(wanted.shared_with(20, &[entry(1, 0), entry(2, 8)]), Some(5..8));
-        assert_eq!(EpochRange::first_of(10..15, &own).shared_with(20, &deposed), None);
+        assert_eq!(WantedRecords::of(10..15, &own).shared_with(20, &deposed), None);
     }
 
     #[test]

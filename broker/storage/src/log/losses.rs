@@ -25,7 +25,7 @@ use crate::formats::leader_epochs::LeaderEpochs;
 
 #[derive(Debug)]
 pub(crate) struct Losses {
-    /// Changed under the writer's lock.
+    /// Their files are written under the writer's lock.
     ranges: Mutex<Ranges>,
     is_awaiting: AtomicBool,
     /// The awaited batches may end transactions that began before them.
@@ -90,6 +90,16 @@ impl Log {
         Ok(())
     }
 
+    /// For a leader, whose log counts: forgets the losses that were only suspected before its end.
+    pub fn forget_doubts(&self) {
+        let end = self.log_end_offset();
+        self.losses
+            .ranges
+            .lock()
+            .missing
+            .retain(|range| range.first < range.next || range.next >= end);
+    }
+
     pub fn has_repairable_loss(&self) -> bool {
         !self.losses.ranges.lock().repairable.is_empty()
     }
@@ -146,7 +156,12 @@ impl Log {
     /// The damaged offsets that a truncation to `offset` has to keep, if it splits a range.
     pub(super) fn damage_across(&self, offset: i64) -> Option<OffsetRange> {
         let split = self.damage().into_iter().find(|range| range.offsets.contains(&offset))?;
-        let first = split.offsets.start.max(self.local_start_offset());
+        // A range is awaited for a little longer than its placeholder exists.
+        let cut = self.segment_with(offset)?.tail_from(offset).ok()??;
+        if cut.offsets.start > split.offsets.start {
+            return None;
+        }
+        let first = cut.offsets.start.max(self.local_start_offset());
         (first < offset).then_some(OffsetRange { first, next: offset })
     }
 
@@ -164,11 +179,13 @@ impl Log {
         let starts = starts.filter(|start| (kept.first + 1..kept.next).contains(start));
         let bounds = [kept.first].into_iter().chain(starts.clone()).zip(starts.chain([kept.next]));
         let parts: Vec<_> = bounds.map(|(first, next)| OffsetRange { first, next }).collect();
-        // Earlier damage fails the truncation, and has to do so before anything is noted.
+        // Earlier damage or a full disk have to fail the truncation before anything is noted.
+        self.dir().reserve().admit(false)?;
         writer.producers().state_at(kept.first, &self.segments.load_full())?;
         self.change_losses(writer, |ranges| {
-            ranges.repairable.retain(|range| range.first < kept.first);
             ranges.repairable.extend(&parts);
+            ranges.repairable.sort_by_key(|range| (range.first, range.next));
+            ranges.repairable.dedup();
         })?;
         self.await_with(writer);
         writer.truncate_to(kept.next, &config)?;
@@ -188,7 +205,9 @@ impl Log {
             fill().map_err(io::Error::other).map_err(StorageError::io("truncate", self.folder()));
         filled.inspect_err(|error| self.dir().fail(error))?;
         self.set_high_watermark(high_watermark);
-        Ok(())
+        self.change_losses(writer, |ranges| {
+            ranges.repairable.retain(|range| range.next <= kept.next)
+        })
     }
 
     /// No replica has these records, so readers may pass over them.

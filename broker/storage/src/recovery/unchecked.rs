@@ -268,7 +268,12 @@ impl Recovery<'_> {
     ) -> Result<(), StorageError> {
         self.note_epoch(epochs, segment, batch);
         let (header, end_offset) = (&batch.header, segment.end_offset());
-        let is_unconfirmed = header.base_offset > end_offset
+        let has_gap = header.base_offset > end_offset;
+        let is_compacted =
+            self.is_compacted.get() || header.records_count <= header.last_offset_delta;
+        self.is_compacted.set(is_compacted || has_gap);
+        let is_unconfirmed = has_gap
+            && !is_compacted
             && header.next_offset() > self.whole_until()
             && !self.is_deleted_before(header.base_offset);
         self.last_gap.set(is_unconfirmed.then_some(end_offset));

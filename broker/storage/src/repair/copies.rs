@@ -132,7 +132,10 @@ impl Log {
         if offsets.is_empty() {
             return Ok(Patch { batches: Vec::new(), end_offset: offsets.end });
         }
-        let mut lost = self.missing_offsets().into_iter();
+        let mut awaited = self.awaited_offsets().into_iter();
+        let is_placeholder =
+            awaited.any(|range| range.first < offsets.end && offsets.start < range.next);
+        let mut lost = self.missing_offsets().into_iter().filter(|_| is_placeholder);
         if let Some(lost) = lost.find(|lost| {
             lost.first == damage.offsets.start
                 && (lost.first + 1..=offsets.end).contains(&lost.next)
@@ -141,9 +144,6 @@ impl Log {
             let batch = batch.map_err(|error| Obstacle::temporary(error.to_string()))?;
             return Ok(Patch { batches: vec![batch], end_offset: lost.next });
         }
-        let mut awaited = self.awaited_offsets().into_iter();
-        let is_placeholder =
-            awaited.any(|range| range.first < offsets.end && offsets.start < range.next);
         // After a placeholder, the aborted transactions are worked out from the batches again.
         let decided_offset =
             if self.may_have_gaps() && !is_placeholder { self.last_stable_offset() } else { 0 };

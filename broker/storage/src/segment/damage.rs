@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 
 use super::Segment;
 use super::batch_scan::ScanError;
+use super::verification::Findings;
 use crate::error::StorageError;
 
 /// A part of a segment that begins and ends between batches.
@@ -26,13 +27,15 @@ impl Extent {
 pub(super) struct DamageState {
     /// In order. Changed under the writer's lock.
     known: Mutex<Vec<Extent>>,
+    /// The positions of repairs in place that no check has confirmed yet.
+    overwritten: Mutex<Vec<u64>>,
     /// Spares fetches the lock.
     is_damaged: AtomicBool,
     /// A read has failed, and the segment has not been checked since.
     is_suspect: AtomicBool,
     /// Reads that begin before this position are verified.
     distrusted_bytes: AtomicU64,
-    /// See [`Findings::has_own_epochs`](super::verification::Findings::has_own_epochs).
+    /// See [`Findings::has_own_epochs`].
     has_own_epochs: AtomicBool,
 }
 
@@ -49,6 +52,24 @@ impl Segment {
         let mut known = self.damage.known.lock();
         self.damage.is_damaged.store(!damage.is_empty(), Ordering::SeqCst);
         *known = damage;
+    }
+
+    pub(super) fn note_overwritten(&self, position: u64) {
+        self.damage.overwritten.lock().push(position);
+    }
+
+    /// Takes the result of a check.
+    pub(crate) fn note_findings(&self, findings: Findings) {
+        let is_damaged =
+            |at: &u64| findings.damage.iter().any(|found| found.positions.contains(at));
+        self.damage.overwritten.lock().retain(is_damaged);
+        self.damage.has_own_epochs.store(findings.has_own_epochs, Ordering::Relaxed);
+        self.set_damage(findings.damage);
+    }
+
+    /// Whether the disk has failed to keep a repair of these bytes.
+    pub(crate) fn has_lost_repair(&self, damage: &Extent) -> bool {
+        self.damage.overwritten.lock().iter().any(|at| damage.positions.contains(at))
     }
 
     /// Asks for a check of the whole segment.
@@ -76,10 +97,6 @@ impl Segment {
 
     pub(crate) fn has_own_epochs(&self) -> bool {
         self.damage.has_own_epochs.load(Ordering::Relaxed)
-    }
-
-    pub(crate) fn set_own_epochs(&self, has_own_epochs: bool) {
-        self.damage.has_own_epochs.store(has_own_epochs, Ordering::Relaxed);
     }
 
     /// The part without known damage in which the offset lies. It may reach beyond the segment.

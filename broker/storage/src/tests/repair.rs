@@ -1,7 +1,7 @@
 //! Scrubs find damage in a log that is in use, and repairs take the batches from a replica.
 
 use std::ops::Range;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 
 use super::compaction::{clean, compacted, contents, end_transaction, producer, put, roll};
 use super::damage::missing;
@@ -75,6 +75,10 @@ impl Replica {
 
     /// Twice, since a repaired segment is checked again.
     fn repair_from(&self, other: &Self) -> usize {
+        self.repair_once(other) + self.repair_once(other)
+    }
+
+    fn repair_once(&self, other: &Self) -> usize {
         let source = |wanted: &WantedBatches| {
             other.log.copy_for_repair(wanted).map_err(|refusal| Obstacle {
                 lost_until: if let CopyRefusal::Damaged { end_offset } = refusal {
@@ -85,7 +89,7 @@ impl Replica {
                 reason: refusal.to_string(),
             })
         };
-        (0..2).map(|_| self.log.repair(&source, &|_| true, NOW_MS)).sum()
+        self.log.repair(&source, &|_| true, NOW_MS)
     }
 
     fn serves_committed(&self) -> bool {
@@ -415,4 +419,38 @@ fn a_raised_offset_moves_neither_a_truncation_nor_the_end_after_a_crash() {
     let own = Replica::filled();
     own.flip(ACTIVE, batch_bytes() + 6, 1);
     assert_eq!(missing(&own.restarted().log), [(38, 38)]);
+}
+
+#[test]
+fn a_crash_casts_no_doubt_on_a_copy_of_a_compacted_log() {
+    let leader = Replica::with(compacted(), write_keys);
+    clean(&leader.log, NOW_MS);
+    let own = Replica::with(LogConfig::default(), |log| {
+        while log.catch_up_with(&leader.log, 0, NOW_MS).unwrap() > 0 {}
+    });
+    assert_eq!(missing(&own.restarted().log), []);
+}
+
+#[test]
+fn bytes_that_the_disk_does_not_keep_move_to_a_new_file() {
+    let (own, other) = (Replica::filled(), Replica::filled());
+    let inode = || own.fixture.path(SECOND).metadata().unwrap().ino();
+    let first = inode();
+    for is_in_place in [true, false] {
+        own.flip_batch(8);
+        own.scrub();
+        assert_eq!((own.repair_once(&other), inode() == first), (1, is_in_place));
+    }
+}
+
+#[test]
+fn a_truncation_into_damage_that_is_interrupted_leaves_a_doubt() {
+    let (faulty, faults) = Fixture::with_faults(fixture().config);
+    filled(&faulty);
+    let own = Replica { log: faulty.open(), fixture: faulty };
+    [8, 10].into_iter().for_each(|offset| own.flip_batch(offset));
+    own.scrub();
+    faults.fail(FileOperation::Write, SECOND, io::ErrorKind::Other);
+    assert!(own.log.truncate_to(10).is_err());
+    assert_eq!(missing(&own.restarted().log), [(8, 8)]);
 }

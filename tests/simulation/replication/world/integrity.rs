@@ -54,8 +54,8 @@ impl ReplicationWorld {
         }
     }
 
-    /// After a period without faults, repairs wait only for records without any intact copy. The
-    /// operator gives those up, by the placeholders that a restart leaves.
+    /// After a period without faults, each damaged range begins with a record that has no intact
+    /// copy. The operator gives those up by a restart, whose placeholders get back the others.
     pub(super) fn give_up_lost(&mut self) -> Result<(), BrokenInvariant> {
         let invariant = "all are intact in the end";
         for at in 0..self.brokers.len() {

@@ -1,16 +1,16 @@
 //! A replica asks the others for its damaged records, one after the other, and writes the answer.
-//! [`EpochRange`], [`sources`] and [`awaited_source`] are the product's.
+//! [`WantedRecords`], [`sources`] and [`awaited_source`] are the product's.
 
 use std::ops::Range;
 
-use ottla_broker::replication::rules::repair::{EpochRange, Refusal, awaited_source, sources};
+use ottla_broker::replication::rules::repair::{Refusal, WantedRecords, awaited_source, sources};
 
 use super::*;
 
 #[derive(Clone, Debug)]
 pub(super) struct CopyRequest {
     id: u64,
-    records: EpochRange,
+    records: WantedRecords,
 }
 
 /// A refusal comes with the offset from which the replica may have the records.
@@ -43,7 +43,7 @@ pub(super) struct Repair {
 impl Log {
     fn request(&self, offsets: Range<usize>) -> CopyRequest {
         let wanted = offsets.start as i64..offsets.end as i64;
-        CopyRequest { id: 0, records: EpochRange::first_of(wanted, self.epochs.entries()) }
+        CopyRequest { id: 0, records: WantedRecords::of(wanted, self.epochs.entries()) }
     }
 }
 
@@ -124,7 +124,7 @@ impl ReplicationWorld {
             let end = if self.has_bug(ReplicationBug::GiveUpWholeRange) {
                 repair.offsets.end
             } else {
-                repair.lost_until.min(repair.request.records.offsets.end as usize)
+                repair.lost_until.min(repair.request.records.first_offsets.end as usize)
             };
             repair.copied.resize(end - repair.offsets.start, None);
             self.ask_for_rest(at, repair);
@@ -140,8 +140,8 @@ impl ReplicationWorld {
             return Err((Refusal::Unavailable, usize::MAX));
         }
         let mut shared = request.records.shared_with(log.end(), log.epochs.entries());
-        if trusts_offsets && request.records.offsets.end <= log.end() {
-            shared = Some(request.records.offsets.clone());
+        if trusts_offsets && request.records.first_offsets.end <= log.end() {
+            shared = Some(request.records.first_offsets.clone());
         }
         let shared = shared.ok_or((Refusal::Absent, usize::MAX))?;
         let (start, end) = (shared.start as usize, shared.end as usize);

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use crate::peers::Peers;
 use crate::replication::partition::Partition;
 use crate::replication::replica_manager::ReplicaManager;
-use crate::replication::rules::repair::{EpochRange, Refusal};
+use crate::replication::rules::repair::{Refusal, WantedRecords};
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -27,7 +27,7 @@ pub(crate) struct CopyRequest {
     topic: String,
     topic_id: TopicId,
     partition: i32,
-    pub(super) records: EpochRange,
+    pub(super) records: WantedRecords,
     size_bytes: u64,
     decided_offset: i64,
 }
@@ -60,7 +60,7 @@ impl CopyRequest {
             topic: partition.topic_partition().topic.to_string(),
             topic_id: partition.topic_id(),
             partition: partition.topic_partition().partition,
-            records: EpochRange::first_of(offsets, &log.leader_epochs()),
+            records: WantedRecords::of(offsets, &log.leader_epochs()),
             size_bytes,
             decided_offset,
         }

@@ -19,7 +19,7 @@ use crate::replication::background::repairs::{damage_of, has_new_damage};
 const LISTED_FAILURES_MAX: usize = 10;
 const LISTED_RANGES_MAX: usize = 100;
 
-const REOPEN_PAUSE: Duration = Duration::from_millis(100);
+const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 const REOPEN_LOOKS_MAX: usize = 50;
 
 type SharedProgress = Arc<Mutex<ScrubProgress>>;
@@ -61,18 +61,35 @@ impl RequestedScrubs {
 
     pub(crate) fn report(&self, topic: &TopicImage, logs: &LogManager) -> ScrubReport {
         // In this order, so that the damage includes all that a finished scrub or check has found.
-        let progress = self.progress(topic.id);
-        let mut held = logs.logs_of_topic(&topic.name);
-        held.retain(|log| log.needs_repair());
+        let mut progress = self.progress(topic.id);
+        let held = logs.logs_of_topic(&topic.name);
         let is_repairing = held.iter().any(|log| log.dir().is_responsive() && has_new_damage(log));
         let damage = held.iter().flat_map(|log| damage_of(logs, log.topic_partition()));
-        ScrubReport { progress, damage: damage.take(LISTED_RANGES_MAX).collect(), is_repairing }
+        let damage = damage.take(LISTED_RANGES_MAX).collect();
+        if let Some(progress) = &mut progress {
+            progress
+                .failures
+                .extend(held.iter().filter_map(|log| loss_of(log)).take(LISTED_FAILURES_MAX));
+        }
+        ScrubReport { progress, damage, is_repairing }
     }
 
     fn progress(&self, topic_id: TopicId) -> Option<ScrubProgress> {
         let mut progress = self.progress.lock().get(&topic_id)?.lock().clone();
         progress.total_bytes = progress.total_bytes.max(progress.checked_bytes);
         Some(progress)
+    }
+}
+
+fn loss_of(log: &Log) -> Option<String> {
+    let (name, start) = (log.topic_partition(), log.local_start_offset());
+    let lost = log.missing_offsets().into_iter().find(|lost| lost.first.max(start) < lost.next)?;
+    Some(format!("{name} has lost the offsets {} to {}", lost.first, lost.next - 1))
+}
+
+async fn until_unresponsive(log: &Log) {
+    while log.dir().is_responsive() {
+        tokio::time::sleep(LOOK_INTERVAL).await;
     }
 }
 
@@ -112,7 +129,7 @@ impl Job {
             if !log.is_closed() {
                 return Some(log);
             }
-            tokio::time::sleep(REOPEN_PAUSE).await;
+            tokio::time::sleep(LOOK_INTERVAL).await;
         }
         None
     }
@@ -124,24 +141,20 @@ impl Job {
         name: &TopicPartition,
     ) -> Result<Option<i64>, String> {
         let log = self.open_log(scrubber, name).await.ok_or("is offline or has been removed")?;
-        if !log.dir().is_responsive() {
-            return Err("is on a disk that hangs".to_owned());
-        }
         let (before, shared) = (self.progress.lock().checked_bytes, Arc::clone(&self.progress));
         let on_read = move |bytes| shared.lock().checked_bytes += bytes;
-        let checked = scrubber.check(&log, self.offset, on_read).await;
+        let checked = tokio::select! {
+            biased;
+            () = until_unresponsive(&log) => return Err("is on a disk that fails".to_owned()),
+            checked = scrubber.check(&log, self.offset, on_read) => checked,
+        };
         let mut progress = self.progress.lock();
         progress.checked_bytes = before;
         if log.is_closed() {
             return Ok(Some(i64::MAX));
         }
         let Some(checked) = checked.map_err(|error| format!("cannot be checked: {error}"))? else {
-            let lost = log.missing_offsets().into_iter();
-            let mut lost =
-                lost.filter(|range| range.first.max(log.local_start_offset()) < range.next);
-            return lost.next().map_or(Ok(None), |lost| {
-                Err(format!("has lost the offsets {} to {}", lost.first, lost.next - 1))
-            });
+            return Ok(None);
         };
         progress.checked_bytes += checked.size_bytes;
         progress.damaged_ranges += checked.damaged_ranges;

@@ -286,8 +286,7 @@ impl ProducerState {
         }
         let invalid = |error| segment.scan_failed(error);
         let end = segment.tail_from(offsets.end)?.map_or(u64::MAX, |tail| tail.positions.start);
-        let known = segment.damage().into_iter().find(|known| known.offsets.end > offsets.start);
-        if let Some(known) = known.filter(|known| known.positions.start < end) {
+        if let Some(known) = segment.damage().first().filter(|known| known.positions.start < end) {
             return Err(invalid(ScanError::damaged(known.positions.start, &known.offsets)));
         }
         let Some(first) = segment.tail_from(offsets.start)? else { return Ok(()) };
