@@ -57,7 +57,9 @@ impl UnifiedLog {
             // Copying small regions is cheaper than sending from the file, and keeps few files open
             // for a reply with many partitions.
             (Some(region), ReadPurpose::Fetch(_)) if region.length > COPIED_SIZE_MAX => {
-                log.cache_region(&region)?;
+                if !found.is_verified {
+                    log.cache_region(&region)?;
+                }
                 Records::File(region)
             }
             (Some(region), ReadPurpose::Headers) => headers(log, region)?.into(),

@@ -39,6 +39,8 @@ pub struct LogRead {
     /// The offset after the last batch returned; the offset asked for if there is none.
     pub next_offset: i64,
     pub log_start_offset: i64,
+    /// The region has just been read to check it, and so is in the page cache.
+    pub is_verified: bool,
 }
 
 /// What a consumer gets that reads committed data.
@@ -95,6 +97,7 @@ pub(crate) fn read(
         segment_base_offset: offset,
         next_offset: offset,
         log_start_offset,
+        is_verified: false,
     };
     if offset >= upper_bound {
         return Ok(read);
@@ -122,10 +125,10 @@ pub(crate) fn read(
         {
             break;
         }
-        let is_verified = segment.note_read(&first);
+        read.is_verified = segment.note_read(&first);
         let end = segment.batches_end(&first, request.max_bytes.max(size), upper_bound, version);
         let end = end.map_err(invalid)?;
-        if is_verified {
+        if read.is_verified {
             if first.header.base_offset < offset {
                 segment.check_order_at(offset).map_err(invalid)?;
             }
