@@ -10,7 +10,7 @@ use ottla_common::platform::platform;
 use ottla_protocol::wire::FileRegion;
 
 /// Pages come and go in long runs, so one byte in this many stands for those around it.
-const PIECE_BYTES: usize = 512 * 1024;
+pub(crate) const PIECE_BYTES: usize = 512 * 1024;
 
 thread_local! {
     /// Not a parameter, since indexes and scans serve recovery and compaction too, which may wait.
@@ -48,6 +48,11 @@ pub(crate) fn read_at(file: &File, buffer: &mut [u8], position: u64) -> io::Resu
         }
     }
     Ok(filled)
+}
+
+/// Within [`cached_only`], fails early if a read of the whole region would.
+pub(crate) fn probe(region: &FileRegion) -> io::Result<()> {
+    if IS_CACHED_ONLY.get() { load(region) } else { Ok(()) }
 }
 
 /// Brings a region into the page cache, so that `sendfile` does not wait. Within [`cached_only`],

@@ -128,7 +128,14 @@ pub(crate) fn read(
         read.is_verified = segment.note_read(&first);
         let end = segment.batches_end(&first, request.max_bytes.max(size), upper_bound, version);
         let end = end.map_err(invalid)?;
+        let region = FileRegion {
+            file: segment.file().handle().map_err(segment.error("open"))?,
+            position: first.position,
+            length: usize::try_from(end.position.saturating_sub(first.position))
+                .unwrap_or(usize::MAX),
+        };
         if read.is_verified {
+            page_cache::probe(&region).map_err(segment.error("read"))?;
             if first.header.base_offset < offset {
                 segment.check_order_at(offset).map_err(invalid)?;
             }
@@ -139,12 +146,7 @@ pub(crate) fn read(
         }
         read.first_offset = first.header.base_offset;
         read.next_offset = end.next_offset;
-        read.region = Some(FileRegion {
-            file: segment.file().handle().map_err(segment.error("open"))?,
-            position: first.position,
-            length: usize::try_from(end.position.saturating_sub(first.position))
-                .unwrap_or(usize::MAX),
-        });
+        read.region = Some(region);
         break;
     }
     Ok(read)

@@ -9,6 +9,7 @@ use ottla_protocol::record_batch::BatchHeader;
 use super::batch_scan::{BatchScan, SEQUENTIAL_PIECE_BYTES, ScanError, ScannedBatch};
 use super::damage::Extent;
 use crate::disk::files::ReadAt;
+use crate::disk::page_cache;
 use crate::formats::leader_epochs::LeaderEpochs;
 
 /// Where the magic byte is in a batch. It rules out most places that are not the start of one.
@@ -116,7 +117,7 @@ pub(crate) fn verify(
     epochs: &LeaderEpochs,
 ) -> Result<(), ScanError> {
     let Range { start, end } = extent.positions;
-    let scan = BatchScan::new(file, start, end, SEQUENTIAL_PIECE_BYTES);
+    let scan = BatchScan::new(file, start, end, page_cache::PIECE_BYTES);
     let mut scan = scan.in_order(extent.offsets.clone());
     while let Some(batch) = scan.next_batch()? {
         if has_wrong_epoch(&batch.header, epochs) || !scan.has_right_crc(&batch)? {
