@@ -97,7 +97,9 @@ impl Site {
                 let response =
                     self.brokers.client(id).await.unwrap().call(10, &request).await.unwrap();
                 let data = response.responses[0].partitions[0].clone();
-                if data.error_code != ErrorCode::NotLeaderOrFollower.code() {
+                let elsewhere =
+                    [ErrorCode::NotLeaderOrFollower, ErrorCode::UnknownTopicOrPartition];
+                if !elsewhere.contains(&ErrorCode::from_code(data.error_code)) {
                     return data;
                 }
             }

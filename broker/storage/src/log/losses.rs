@@ -155,7 +155,7 @@ impl Log {
 
     /// The damaged offsets that a truncation to `offset` has to keep, if it splits a range.
     pub(super) fn damage_across(&self, offset: i64) -> Option<OffsetRange> {
-        let split = self.damage().into_iter().find(|range| range.offsets.contains(&offset))?;
+        let split = self.damage().into_iter().rfind(|range| range.offsets.contains(&offset))?;
         // A range is awaited for a little longer than its placeholder exists.
         let cut = self.segment_with(offset)?.tail_from(offset).ok()??;
         if cut.offsets.start > split.offsets.start {

@@ -13,6 +13,7 @@ use super::{Recovery, unless_full};
 use crate::disk::files::Syncing;
 use crate::formats::checkpoints::OffsetRange;
 use crate::formats::leader_epochs::LeaderEpochs;
+use crate::log::losses::is_placeholder;
 use crate::log::producers::{ProducerState, SnapshotFiles};
 use crate::segment::batch_scan::{BatchScan, SEQUENTIAL_PIECE_BYTES, ScanError, ScannedBatch};
 
@@ -268,14 +269,12 @@ impl Recovery<'_> {
     ) -> Result<(), StorageError> {
         self.note_epoch(epochs, segment, batch);
         let (header, end_offset) = (&batch.header, segment.end_offset());
-        let has_gap = header.base_offset > end_offset;
-        let is_compacted =
-            self.is_compacted.get() || header.records_count <= header.last_offset_delta;
+        let has_gap =
+            header.base_offset > end_offset && !self.is_deleted_before(header.base_offset);
+        let is_compacted = self.is_compacted.get()
+            || header.records_count <= header.last_offset_delta && !is_placeholder(header);
         self.is_compacted.set(is_compacted || has_gap);
-        let is_unconfirmed = has_gap
-            && !is_compacted
-            && header.next_offset() > self.whole_until()
-            && !self.is_deleted_before(header.base_offset);
+        let is_unconfirmed = has_gap && !is_compacted && header.next_offset() > self.whole_until();
         self.last_gap.set(is_unconfirmed.then_some(end_offset));
         let aborted = producers.append_scanned(segment, batch)?;
         let interval = self.config.index_interval_bytes;

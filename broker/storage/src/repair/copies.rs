@@ -121,6 +121,15 @@ impl Log {
         self.config().cleanup_compact || self.offsets().expired > 0 || self.offsets().cleaned > 0
     }
 
+    /// The placeholder for the first of these offsets, if they were given up.
+    fn given_up(&self, offsets: &Range<i64>) -> Option<Patch> {
+        let mut lost =
+            self.missing_offsets().into_iter().filter(|lost| lost.first == offsets.start);
+        let lost = lost.find(|lost| (lost.first + 1..=offsets.end).contains(&lost.next))?;
+        let batch = placeholder(lost, &self.epochs().epochs()).and_then(RecordBatch::parse_one);
+        Some(Patch { batches: vec![batch.ok()?], end_offset: lost.next })
+    }
+
     /// The first batches for a damaged part. Records before the log's start need no copy, and
     /// those that were given up get a placeholder.
     pub(super) fn fetch_patch(
@@ -135,20 +144,16 @@ impl Log {
         let mut awaited = self.awaited_offsets().into_iter();
         let is_placeholder =
             awaited.any(|range| range.first < offsets.end && offsets.start < range.next);
-        let mut lost = self.missing_offsets().into_iter().filter(|_| is_placeholder);
-        if let Some(lost) = lost.find(|lost| {
-            lost.first == damage.offsets.start
-                && (lost.first + 1..=offsets.end).contains(&lost.next)
-        }) {
-            let batch = placeholder(lost, &self.epochs().epochs()).and_then(RecordBatch::parse_one);
-            let batch = batch.map_err(|error| Obstacle::temporary(error.to_string()))?;
-            return Ok(Patch { batches: vec![batch], end_offset: lost.next });
-        }
         // After a placeholder, the aborted transactions are worked out from the batches again.
         let decided_offset =
             if self.may_have_gaps() && !is_placeholder { self.last_stable_offset() } else { 0 };
         let (Range { start, end }, size_bytes) = (offsets.clone(), damage.size_bytes());
-        let copy = source(&WantedBatches { offsets, size_bytes, decided_offset })?;
+        let copy = match source(&WantedBatches { offsets, size_bytes, decided_offset }) {
+            Err(obstacle) if obstacle.lost_until.is_some() => {
+                return self.given_up(&damage.offsets).ok_or(obstacle);
+            }
+            copied => copied?,
+        };
         // The empty batch that ends a rewritten segment has the last offset of a removed batch.
         let next = self.segment_with(end).and_then(|segment| segment.find_batch(end).ok()?);
         let removed_end = next.filter(|next| next.header.records_count == 0).map(|_| end + 1);

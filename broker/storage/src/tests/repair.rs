@@ -357,6 +357,9 @@ fn only_the_records_that_no_replica_has_are_given_up() {
     let own = own.restarted();
     own.repair_from(&other);
     assert_eq!(offsets_of(&own.log), (0..8).chain(10..40).collect::<Vec<_>>());
+    [8, 10].into_iter().for_each(|offset| own.flip_batch(offset));
+    own.scrub();
+    assert_eq!(own.repair_from(&other), 1, "the placeholder itself is damaged");
     assert_eq!(missing(&own.restarted().log), [(8, 10)]);
 }
 
@@ -417,6 +420,7 @@ fn a_raised_offset_moves_neither_a_truncation_nor_the_end_after_a_crash() {
     own.flip("00000000000000000000.log", batch_bytes() + 6, 1);
     assert!(own.log.truncate_to(4).is_err() && own.log.is_suspect());
     let own = Replica::filled();
+    own.flip_batch(8);
     own.flip(ACTIVE, batch_bytes() + 6, 1);
     assert_eq!(missing(&own.restarted().log), [(38, 38)]);
 }
@@ -453,4 +457,17 @@ fn a_truncation_into_damage_that_is_interrupted_leaves_a_doubt() {
     faults.fail(FileOperation::Write, SECOND, io::ErrorKind::Other);
     assert!(own.log.truncate_to(10).is_err());
     assert_eq!(missing(&own.restarted().log), [(8, 8)]);
+}
+
+#[test]
+fn a_truncation_to_a_snapshot_behind_damage_leaves_the_directory_online() {
+    let Replica { log, fixture } = Replica::filled();
+    log.close().unwrap();
+    drop(log);
+    let own = Replica { log: fixture.open_clean(), fixture };
+    append_in(&own.log, idempotent(0, 40, 2), 2).unwrap();
+    own.flip(ACTIVE, batch_bytes() + 16, 1);
+    own.scrub();
+    assert!(own.log.truncate_to(40).is_err());
+    assert_eq!((own.log.log_end_offset(), own.log.dir().offline_reason()), (42, None));
 }

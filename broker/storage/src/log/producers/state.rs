@@ -281,7 +281,7 @@ impl ProducerState {
 
     /// Records the batches of a segment that end within `offsets`. Fails if one may be damaged.
     pub fn replay(&mut self, segment: &Segment, offsets: Range<i64>) -> Result<(), StorageError> {
-        if offsets.start.max(segment.base_offset()) >= offsets.end {
+        if segment.base_offset() >= offsets.end {
             return Ok(());
         }
         let invalid = |error| segment.scan_failed(error);
