@@ -183,6 +183,7 @@ impl Log {
         self.dir().reserve().admit(false)?;
         writer.producers().state_at(kept.first, &self.segments.load_full())?;
         self.change_losses(writer, |ranges| {
+            ranges.missing.retain(|range| !parts.contains(range));
             ranges.repairable.extend(&parts);
             ranges.repairable.sort_by_key(|range| (range.first, range.next));
             ranges.repairable.dedup();

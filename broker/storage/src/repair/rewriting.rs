@@ -1,5 +1,4 @@
-//! Writes a segment anew with other batches in its damaged parts, and swaps it in as compaction
-//! does.
+//! Rewrites a segment with other batches in its damaged parts, and swaps it in as compaction does.
 
 use std::io;
 use std::ops::Range;

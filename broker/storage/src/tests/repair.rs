@@ -360,6 +360,11 @@ fn only_the_records_that_no_replica_has_are_given_up() {
     [8, 10].into_iter().for_each(|offset| own.flip_batch(offset));
     own.scrub();
     assert_eq!(own.repair_from(&other), 1, "the placeholder itself is damaged");
+    [8, 10].into_iter().for_each(|offset| own.flip_batch(offset));
+    own.scrub();
+    own.log.truncate_to(10).unwrap();
+    own.repair_from(&other);
+    assert!(!own.log.is_damaged(), "the range is given up again");
     assert_eq!(missing(&own.restarted().log), [(8, 10)]);
 }
 
