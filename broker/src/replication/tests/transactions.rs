@@ -63,16 +63,18 @@ fn append(
 }
 
 #[test]
-fn a_new_leadership_verifies_again() {
+fn a_leader_verifies_again_if_another_may_have_led_meanwhile() {
     let folder = ottla_testing::folder();
     let partition = followed(&folder);
     assert_eq!(ask(&partition, &batch(0)), Err(ErrorCode::NotLeaderOrFollower));
     lead(&partition, 0);
     assert_eq!(append(&partition, batch(0), None), Err(ErrorCode::InvalidTxnState));
     let answer = ask(&partition, &batch(0)).unwrap();
-    lead(&partition, 1);
+    lead(&partition, 2);
     assert_eq!(append(&partition, batch(0), Some(answer)), Err(ErrorCode::InvalidTxnState));
     let answer = ask(&partition, &batch(0)).unwrap();
+    // The end of a reassignment raises the epoch of a leader that stays.
+    lead(&partition, 3);
     append(&partition, batch(0), Some(answer)).unwrap();
     assert_eq!(ask(&partition, &batch(1)), Ok(FirstWrite::Open));
     assert_eq!(partition.first_write_of(7, 0, true), Ok(FirstWrite::Open));

@@ -116,9 +116,8 @@ impl ProducerStateManager {
         })
     }
 
-    /// On becoming leader: another leader may have ended transactions that were verified here.
-    pub(crate) fn forget_verifications(&mut self) {
-        self.state.forget_verifications();
+    pub(crate) fn begin_leadership(&mut self, leader_epoch: i32) {
+        self.state.begin_leadership(leader_epoch);
     }
 
     /// See [`ProducerState::check`].

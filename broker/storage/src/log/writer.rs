@@ -56,7 +56,7 @@ impl LogWriter {
     /// On becoming leader: the epoch starts at the log's end.
     pub(crate) fn assign_leader_epoch(&mut self, leader_epoch: i32) {
         self.epochs.assign(leader_epoch, self.offsets.get().end);
-        self.producers.forget_verifications();
+        self.producers.begin_leadership(leader_epoch);
     }
 
     fn advance_start(&mut self, offset: i64) {

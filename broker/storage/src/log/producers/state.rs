@@ -146,8 +146,8 @@ impl ProducerState {
         FirstWrite::Verify(self.verifications.begin(write))
     }
 
-    pub(crate) fn forget_verifications(&mut self) {
-        self.verifications.clear();
+    pub(crate) fn begin_leadership(&mut self, leader_epoch: i32) {
+        self.verifications.begin_leadership(leader_epoch);
     }
 
     /// Whether all of `batches` may be appended, one after another. Returns the appended batch that

@@ -52,6 +52,8 @@ struct Pending {
 #[derive(Debug, Default)]
 pub(crate) struct PendingVerifications {
     pending: BTreeMap<(i64, i16), Pending>,
+    /// The last one in which this broker has led.
+    leader_epoch: Option<i32>,
 }
 
 impl PendingVerifications {
@@ -149,6 +151,14 @@ impl PendingVerifications {
     pub(crate) fn expire(&mut self, now_ms: i64, expiration_ms: i64) {
         self.pending
             .retain(|_, pending| now_ms.saturating_sub(pending.last_asked_ms) < expiration_ms);
+    }
+
+    /// Another leader may have ended transactions that were verified here. There was none if this
+    /// broker has led the epoch before, as at the end of a reassignment.
+    pub(crate) fn begin_leadership(&mut self, leader_epoch: i32) {
+        if self.leader_epoch.replace(leader_epoch) != leader_epoch.checked_sub(1) {
+            self.clear();
+        }
     }
 
     pub(crate) fn clear(&mut self) {
@@ -308,7 +318,7 @@ mod tests {
         state.expire(100, 100);
         let second = ask(&mut state, &batch(0, 0), false);
         assert_ne!(second, answer);
-        state.forget_verifications();
+        state.begin_leadership(5);
         let late = append(&mut state, &batch(0, 0), proof(second));
         assert!(matches!(late, Err(ProducerError::NotInTransaction { .. })));
     }
