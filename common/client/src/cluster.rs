@@ -5,6 +5,7 @@
 //! new metadata and exponential backoff, until `api_timeout_ms` has passed.
 
 mod coordinators;
+mod departures;
 mod metadata;
 mod offsets;
 mod pinned;
@@ -420,13 +421,14 @@ impl Cluster {
         self.retry(|| async { self.controller_connection().await?.send(request).await }).await
     }
 
-    /// Sends a request to one broker, with retries.
+    /// Sends a request to one broker, with retries for as long as the cluster lists it.
     pub async fn send_to<R: ApiRequest + Sync>(
         &self,
         broker: BrokerId,
         request: &R,
     ) -> Result<R::Response, ClientError> {
-        self.retry(|| async { self.connection(broker).await?.send(request).await }).await
+        let sending = self.retry(|| async { self.connection(broker).await?.send(request).await });
+        self.while_running(broker, sending).await
     }
 
     /// Repeats `attempt` until it succeeds, fails with an error that is not retriable, or

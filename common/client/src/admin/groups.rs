@@ -27,12 +27,10 @@ use crate::membership::{TOPIC_NAMES_UNTIL, commit_topics};
 impl Admin {
     /// Lists the groups of all brokers, sorted by id.
     pub async fn list_groups(&self) -> Result<Vec<ListedGroup>, ClientError> {
-        let mut groups = Vec::new();
-        for broker in &self.cluster.all_brokers().await? {
-            let listed =
-                self.cluster.retry(|| async { self.groups_of(*broker).await?.list().await });
-            groups.extend(listed.await?);
-        }
+        let listed = self.cluster.ask_all(|broker| {
+            self.cluster.retry(move || async move { self.groups_of(broker).await?.list().await })
+        });
+        let mut groups: Vec<_> = listed.await?.into_iter().flat_map(|(_, groups)| groups).collect();
         groups.sort();
         Ok(groups)
     }

@@ -98,13 +98,15 @@ impl Admin {
             ..ListTransactionsRequest::default()
         };
         let mut transactions = Vec::new();
-        for broker in &self.cluster.all_brokers().await? {
-            let response = self.cluster.retry(|| async {
-                let response = self.cluster.connection(*broker).await?.send(&request).await?;
+        let request = &request;
+        let listed = self.cluster.ask_all(|broker| {
+            self.cluster.retry(move || async move {
+                let response = self.cluster.connection(broker).await?.send(request).await?;
                 check(&format!("transactions of broker {broker}"), response.error_code, None)?;
                 Ok(response)
-            });
-            let response = response.await?;
+            })
+        });
+        for (broker, response) in listed.await? {
             if let Some(unknown) = response.unknown_state_filters.first() {
                 return Err(ClientError::Refused {
                     subject: format!("transactions in state {unknown:?}"),
@@ -115,7 +117,7 @@ impl Admin {
             transactions.extend(response.transaction_states.into_iter().map(|listed| {
                 ListedTransaction {
                     transactional_id: listed.transactional_id.to_string(),
-                    coordinator: *broker,
+                    coordinator: broker,
                     producer_id: listed.producer_id,
                     state: listed.transaction_state.to_string(),
                 }
