@@ -11,6 +11,12 @@ const LOW_SHARE: u64 = 20;
 /// But never above this: it lasts for seconds at the speed of a disk, and is checked every second.
 const LOW_BYTES_MAX: u64 = 4 * 1024 * 1024 * 1024;
 
+/// Spare replicas leave the trash while less than this fraction of the volume is free: before a
+/// disk reaches the default limit for moves, or its alert.
+const SPARE_SHARE: u64 = 4;
+/// Unless they take less than this fraction of the volume, which would not help.
+const NEGLIGIBLE_SHARE: u64 = 1000;
+
 impl LogDir {
     /// The bytes that have to be freed before space is no longer low.
     pub(crate) fn lacking_bytes(&self) -> u64 {
@@ -33,6 +39,22 @@ impl LogDir {
             removed_files.free_all();
             // Some file systems report freed space late.
             lacking = lacking.saturating_sub(freed).min(self.lacking_bytes());
+        }
+    }
+
+    pub(crate) fn free_spare_replicas(&self) {
+        let spare = self.trash().spare_bytes();
+        let Some((total, free)) = (spare > 0).then(|| self.volume_bytes()).flatten() else {
+            return;
+        };
+        let mut lacking = (total / SPARE_SHARE).saturating_sub(free);
+        while lacking > 0
+            && spare >= total / NEGLIGIBLE_SHARE
+            && let Some(freed) = self.trash().free_spare()
+        {
+            // Moves count on this space, and the next check must see it.
+            self.file_system().background().free_all();
+            lacking = lacking.saturating_sub(freed);
         }
     }
 

@@ -123,6 +123,12 @@ impl Trash {
         self.state.lock().entries.values().map(|entry| entry.bytes).sum()
     }
 
+    /// The bytes of the copies whose partitions are served from other logs.
+    pub fn spare_bytes(&self) -> u64 {
+        let state = self.state.lock();
+        state.entries.values().filter(|entry| entry.is_spare).map(|entry| entry.bytes).sum()
+    }
+
     pub(super) fn dir(&self) -> &Path {
         &self.dir
     }
@@ -319,6 +325,17 @@ impl Trash {
             oldest.map(|(folder, _)| folder.clone()).into_iter().collect()
         });
         self.remove(&oldest, "the disk is nearly full");
+        oldest.first().map(|(_, bytes)| *bytes)
+    }
+
+    /// Removes the oldest spare replica. Returns its size; `None` if there is none.
+    pub(crate) fn free_spare(&self) -> Option<u64> {
+        let oldest = self.take(|state| {
+            let spare = state.unpinned().filter(|(_, entry)| entry.is_spare && !entry.is_unsettled);
+            let oldest = spare.min_by_key(|(_, entry)| entry.number);
+            oldest.map(|(folder, _)| folder.clone()).into_iter().collect()
+        });
+        self.remove(&oldest, "it is a spare copy, and the disk is filling");
         oldest.first().map(|(_, bytes)| *bytes)
     }
 

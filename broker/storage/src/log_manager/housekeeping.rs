@@ -112,6 +112,7 @@ impl LogManager {
                 dir.trash().expire(now_ms);
             }
             dir.free_trash();
+            dir.free_spare_replicas();
         }
     }
 
