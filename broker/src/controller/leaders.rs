@@ -105,6 +105,11 @@ impl PartitionScan<'_> {
             ) else {
                 continue;
             };
+            // The replicas that would be left are shutting down.
+            if partition.leader.is_some() && state.as_ref().is_some_and(|new| new.leader.is_none())
+            {
+                continue;
+            }
             leaders.extend(state.as_ref().and_then(|state| state.leader));
             states.extend(state.map(|state| state_op(topic, number, &state)));
             placed.push((number, assignment));

@@ -2,7 +2,7 @@
 //!
 //! While a reassignment is in progress, a partition's replicas are the target replicas in their
 //! order, followed by those to remove; `adding` and `removing` mark the difference. Any broker can
-//! write that. Once all target replicas are in sync, the controller removes the others. Whenever a
+//! write that. Once the added replicas are in sync, the controller removes the others. Whenever a
 //! replica is removed, the leader epoch rises, so that the replica's late requests are fenced.
 
 use ottla_common::cluster_tree::{PartitionAssignment, PartitionState, TopicAssignment};
@@ -40,12 +40,21 @@ pub fn cancelled(partition: &PartitionImage) -> PartitionAssignment {
     PartitionAssignment { replicas, ..PartitionAssignment::default() }
 }
 
-/// Completes the reassignment if all target replicas are in sync.
+/// Completes the reassignment if the added replicas are in sync. Replicas that stay may be out of
+/// sync, unless that would leave fewer in sync than the old replicas have.
 pub fn finished(partition: &PartitionImage) -> Option<PartitionAssignment> {
+    if !is_reassigning(partition) {
+        return None;
+    }
     let replicas = target(partition);
-    let is_done = is_reassigning(partition)
-        && !replicas.is_empty()
-        && replicas.iter().all(|broker| partition.isr.contains(broker));
+    let in_sync = |ids: &[BrokerId]| ids.iter().filter(|id| partition.isr.contains(id)).count();
+    // Without a leader, the ISR does not show which replicas run.
+    let needed = match partition.leader {
+        Some(_) => in_sync(&without(&partition.replicas, &partition.adding)).min(replicas.len()),
+        None => replicas.len(),
+    };
+    let is_done =
+        in_sync(&partition.adding) == partition.adding.len() && in_sync(&replicas) >= needed.max(1);
     is_done.then_some(PartitionAssignment { replicas, ..PartitionAssignment::default() })
 }
 
@@ -151,6 +160,21 @@ mod tests {
         assert_eq!(second.replicas, ids(&[5, 3, 1, 2]));
         assert_eq!((second.adding.clone(), second.removing.clone()), (ids(&[5]), ids(&[1, 2])));
         assert_eq!(cancelled(&moving).replicas, ids(&[3, 1, 2]));
+    }
+
+    #[test]
+    fn a_reassignment_ends_beside_a_dead_replica_unless_it_would_cost_a_copy() {
+        let ends = |target: &[i32], isr: &[i32]| {
+            let mut moving = partition(&[1, 2, 3], isr);
+            let placed = reassigned_to(&moving, &ids(target));
+            place(&mut moving, placed);
+            finished(&moving).is_some()
+        };
+        assert!(ends(&[1, 4, 3], &[1, 4]) && ends(&[1, 4, 3], &[1, 2, 4]));
+        assert!(!ends(&[1, 4, 3], &[1, 2, 3]), "the new replica is not in sync");
+        assert!(!ends(&[1, 3], &[1, 2]) && !ends(&[4, 3], &[1, 2, 4]));
+        assert!(ends(&[1, 2], &[1, 2, 3]) && ends(&[1, 3], &[1]));
+        assert!(!ends(&[2, 3], &[1]));
     }
 
     #[test]
