@@ -6,8 +6,8 @@
 //! bottom up: `error`, `history`, `metrics`, `network` (bytes and frames only), `security`,
 //! `peers`, `quotas`, `replication`, `sampling`, `internal_topics`, `controller`, `admin`,
 //! `groups`; side by side `transactions`, `share` and `schemas`; `mirror`, `tiering`, `telemetry`,
-//! `handlers`, `monitoring`; then `broker`, which starts all parts, and `serve`, the server's
-//! command line.
+//! `mover`, `handlers`, `monitoring`; then `broker`, which starts all parts, and `serve`, the
+//! server's command line.
 
 pub mod admin;
 pub mod broker;
@@ -20,6 +20,7 @@ pub mod internal_topics;
 mod metrics;
 pub mod mirror;
 mod monitoring;
+mod mover;
 mod network;
 mod peers;
 mod quotas;

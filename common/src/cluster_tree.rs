@@ -13,6 +13,8 @@
 //! | `/cluster/restored` | none; see [`RESTORED_PATH`] |
 //! | `/cluster/producer_id_range` | [`ProducerIdRange`] |
 //! | `/cluster/adoption` | [`AdoptionPhase`] |
+//! | `/cluster/moves` | [`MovePlans`] |
+//! | `/cluster/balance/<page>` | [`BalancePage`] |
 //! | `/cluster/bucket` | [`BucketOwner`] |
 //! | `/cluster/restored_settings` | [`RestoredSettings`] |
 //! | `/remote_logs/<topic id>.<n>` | [`RemoteLog`] |
@@ -57,6 +59,7 @@ mod disks;
 mod impairments;
 mod logs;
 mod mirrors;
+mod moves;
 mod quotas;
 mod remote;
 mod roles;
@@ -82,6 +85,10 @@ pub use disks::{DiskCondition, DiskReport, TroubledDisk};
 pub use impairments::{Condition, ImpairmentReport, Impairments, TroubledLink};
 pub use logs::{AwaitedLog, LogHistory, LogPosition, LogReport, ReportedLog};
 pub use mirrors::{CopiedAccess, MirrorLink, MirroredTopic, OwnedTopics, ProducerIdRange};
+pub use moves::{
+    BalancePage, Goal, MovePlan, MovePlans, MoveWork, PartitionKey, PlanState, PlannedPartition,
+    ReplicaMove,
+};
 pub use quotas::QuotaEntity;
 pub use remote::{BucketOwner, LostFile, RemoteLog, RestoredSettings, UnendedTransaction};
 pub use roles::StoredRole;
@@ -522,6 +529,7 @@ pub enum TreePath {
     /// See [`RESTORED_PATH`].
     Restored,
     Adoption,
+    MovePlans,
     Broker(BrokerId),
     /// By broker and page number.
     LogReport(BrokerId, u32),
@@ -586,6 +594,7 @@ impl TreePath {
             ["cluster", "inter_broker_secret", "", ..] => Some(Self::InterBrokerSecret),
             ["cluster", "history", "", ..] => Some(Self::History),
             ["cluster", "restored", "", ..] => Some(Self::Restored),
+            ["cluster", "moves", "", ..] => Some(Self::MovePlans),
             ["cluster", "adoption", "", ..] => Some(Self::Adoption),
             ["cluster", "roles", name, "", ..] if !name.is_empty() => {
                 Some(Self::Role(name.to_owned()))

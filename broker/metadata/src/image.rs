@@ -26,8 +26,8 @@ use imbl::{OrdMap, OrdSet};
 use ottla_common::acl::{AclSet, MembershipSupport, ResourcePattern};
 use ottla_common::cluster_tree::{
     ConfigKind, DEFAULT_ENTITY, DelegationToken, DeletedTopic, Endpoint, InterBrokerSecret,
-    ProducerIdBlock, QuotaEntity, RegisteredLogDirs, RestoredTopic, TrashedTopic, TreeHistory,
-    TreePath,
+    MovePlans, PartitionKey, ProducerIdBlock, QuotaEntity, RegisteredLogDirs, ReplicaMove,
+    RestoredTopic, TrashedTopic, TreeHistory, TreePath,
 };
 use ottla_common::scram::{ScramCredential, ScramMechanism, credential_id};
 use ottla_common::types::{BrokerEpoch, BrokerId, TopicId, Zxid, is_internal_name};
@@ -65,6 +65,8 @@ pub struct MetadataImage {
     pub log_reports: LogReports,
     pub mirrors: MirrorImage,
     pub remote: RemoteImage,
+    /// `None` until the first plan.
+    pub move_plans: Option<Guarded<Arc<MovePlans>>>,
     pub topic_configs: OrdMap<Arc<str>, Guarded<Arc<Overrides>>>,
     /// By broker ID or [`DEFAULT_ENTITY`].
     pub broker_configs: BTreeMap<String, Guarded<Arc<Overrides>>>,
@@ -195,6 +197,13 @@ pub struct PartitionImage {
     pub state_mzxid: Zxid,
 }
 
+impl PartitionImage {
+    /// A replica that is being replaced counts once.
+    pub fn replication_factor(&self) -> usize {
+        self.replicas.len().saturating_sub(self.adding.len().min(self.removing.len()))
+    }
+}
+
 /// The differences between two consecutive images.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Delta {
@@ -316,6 +325,16 @@ impl MetadataImage {
             Some((QuotaEntity::of(&path)?, &config.value))
         });
         single.chain(pairs)
+    }
+
+    /// The reassignment of a partition, if the controller has started it for a plan.
+    pub fn planned_move(&self, topic: &TopicImage, number: i32) -> Option<&ReplicaMove> {
+        let partition = topic.partition(number).filter(|partition| !partition.adding.is_empty())?;
+        self.move_plans.as_ref()?.value.moves.iter().find(|moved| {
+            moved.partition == PartitionKey(topic.id, number)
+                && partition.adding.contains(&moved.to)
+                && partition.replicas.starts_with(&moved.replicas)
+        })
     }
 
     /// Whether new replicas may be placed on a broker: it creates logs, and is not cordoned

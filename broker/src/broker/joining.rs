@@ -210,6 +210,7 @@ pub(crate) fn take_up_duties(
         metrics: parts.metrics.clone(),
     };
     background.spawn(campaign.run(background.clone()));
+    background.spawn(parts.mover.clone().run(background.clone()));
     let marking = mark_configs(client.clone(), parts.broker_id, seen.clone(), background.clone());
     background.spawn(marking);
     let producer_ids = parts.producer_ids.clone();

@@ -25,6 +25,7 @@ use crate::controller::repair::TreeRepair;
 use crate::error::Error;
 use crate::handlers::shared::context::{Parts, Services};
 use crate::mirror::{LocalBroker, Mirrors};
+use crate::mover::Mover;
 use crate::peers::{Dialler, Peers, Purpose};
 use crate::quotas::Quotas;
 use crate::replication::follower::fetcher::{FetchRules, Fetching};
@@ -72,9 +73,7 @@ pub(crate) async fn build(
     let dynamic = DynamicConfig::new(config.clone());
     // Two pairs of publisher and reader; `Built::seen` explains the difference.
     let ((at_once, seen), (applied, image)) = (image_channel(), image_channel());
-    let rate = |pick: fn(ThrottleRates) -> u64| rate_source(&dynamic, &image, pick);
-    let throttles =
-        Throttles::new(rate(|rates| rates.leader_rate), rate(|rates| rates.follower_rate));
+    let throttles = throttles(&dynamic, &image, &seen);
     let peers = Peers::new(dialler, image.clone());
     let fetching = fetching(config, &peers, lease.broker_epoch(), throttles.clone());
     let fetchers = usize::try_from(config.replication.num_replica_fetchers).unwrap_or(1);
@@ -86,7 +85,7 @@ pub(crate) async fn build(
         topic_config: Arc::new(move |image, topic| of_topics.topic(image, topic)),
         lease: Arc::new(move |broker_epoch| lease.is_valid(broker_epoch)),
         fetchers: Some(FetcherPool::new(fetching, fetchers, background.clone())),
-        move_rate: rate(|rates| rates.move_rate),
+        move_rate: rate_source(&dynamic, &image, |rates| rates.move_rate),
         throttles,
     });
     let tiering = Tiering::new(bucket, client, &dynamic, &image, &replicas, &problems);
@@ -145,6 +144,7 @@ pub(crate) async fn build(
     let mirrors = Mirrors::start(local, peers.for_purpose(Purpose::Mirrors), background);
     let services = Services {
         endpoints,
+        mover: Mover::new(client, &seen, &dynamic, &admin, &peers),
         admin,
         producer_ids: Arc::new(ProducerIds::new(client.clone(), config.broker_id, image.clone())),
         groups,
@@ -238,6 +238,18 @@ pub(super) fn fetch_rules(config: &BrokerConfig) -> FetchRules {
         wait_max_ms: rules.replica_fetch_wait_max_ms.min(wait_limit_ms).max(1),
         backoff: Duration::from_millis(u64::from(rules.replica_fetch_backoff_ms)),
     }
+}
+
+fn throttles(dynamic: &DynamicConfig, image: &ImageHandle, seen: &ImageHandle) -> Arc<Throttles> {
+    let rate = |pick: fn(ThrottleRates) -> u64| rate_source(dynamic, image, pick);
+    let (configured, seen) = (rate(|rates| rates.planned_rate), seen.clone());
+    // A new replica begins to fetch before the image with its plan is published.
+    let planned: RateSource = Arc::new(move || {
+        let of_plans =
+            seen.load().move_plans.as_ref().and_then(|held| held.value.bytes_per_second());
+        of_plans.unwrap_or_else(|| configured())
+    });
+    Throttles::new(rate(|rates| rates.leader_rate), rate(|rates| rates.follower_rate), &planned)
 }
 
 /// Reads one of the rates from the newest image whenever it is called.

@@ -192,6 +192,14 @@ pub(crate) fn create_node(path: String, data: Vec<u8>) -> Op {
     Op::Create { path, data, mode: CreateMode::Persistent, acl: Acl::open() }
 }
 
+/// Replaces the node of this version, or with `None` creates it.
+pub(crate) fn put_node(path: String, data: Vec<u8>, version: Option<i32>) -> Op {
+    match version {
+        Some(_) => Op::SetData { path, data, version },
+        None => create_node(path, data),
+    }
+}
+
 pub(crate) fn partition_nodes(topic: &str, number: i32, state: PartitionState) -> [Op; 2] {
     [
         create_node(PartitionState::partition_path(topic, number), Vec::new()),

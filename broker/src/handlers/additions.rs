@@ -7,6 +7,7 @@ mod copy;
 mod history;
 mod mirror;
 mod mirror_peer;
+mod moves;
 mod ping;
 mod purge;
 mod registry_log;
@@ -33,6 +34,7 @@ pub(super) fn describe_cluster(context: Context, request: DescribeClusterRequest
         Some(OwnRequest::Ping) => ping::handle(&context),
         Some(OwnRequest::Copy) => copy::handle(context, &request),
         Some(OwnRequest::Scrub) => scrub::handle(&context, &request),
+        Some(OwnRequest::Moves) => moves::handle(context, &request),
         Some(OwnRequest::History) => history::handle(context, request),
         Some(OwnRequest::Traffic) => traffic::handle(&context, &request),
         Some(OwnRequest::Bucket) => bucket::handle(&context, &request),

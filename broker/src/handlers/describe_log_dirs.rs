@@ -16,6 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ottla_protocol::ErrorCode;
+use ottla_protocol::additions::{SPARE_BYTES_TAG, tagged_field};
 use ottla_protocol::messages::describe_log_dirs::request::DescribableLogDirTopic;
 use ottla_protocol::messages::describe_log_dirs::response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
@@ -56,7 +57,12 @@ pub(crate) fn handle(
             let of = manager.any_log(log.topic_partition());
             (log, describe_future(log, of.as_deref()))
         });
-        describe(dir, current.chain(futures))
+        let mut described = describe(dir, current.chain(futures));
+        if context.connection.peer_broker.get().is_some() {
+            let spare = tagged_field(SPARE_BYTES_TAG, &dir.trash().spare_bytes().to_be_bytes());
+            described.unknown_tagged_fields.push(spare);
+        }
+        described
     });
     let effective = context.parts.dynamic.at(&context.image);
     let missing = manager.missing_dirs().iter().map(|(path, _)| DescribeLogDirsResult {

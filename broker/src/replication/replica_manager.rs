@@ -38,7 +38,7 @@ use super::partition::{Lease, Partition, PartitionParts, Shared};
 use super::rules::leadership::succession::Successor;
 use super::rules::ownership::{Ownership, ownership};
 use super::rules::settings::{PartitionSettings, log_config};
-use super::throttle::{self, Throttles};
+use super::throttle::Throttles;
 use super::unified_log::remote::Remote;
 use super::unified_log::stalls::is_stall;
 
@@ -528,6 +528,12 @@ impl ReplicaManager {
             self.deferred.lock().insert(topic.name.clone());
             partitions.clear();
         }
+        for moved in partitions.iter().filter_map(|number| image.planned_move(topic, *number)) {
+            if let Some(dir) = self.logs.dir(moved.log_dir.as_ref()) {
+                let name = TopicPartition::new(topic.name.clone(), moved.partition.1);
+                self.logs.prefer_dir(&name, dir);
+            }
+        }
         let new_logs = NewLogs { name: &topic.name, id: topic.id, config: &log_config, partitions };
         let is_restored = known.is_none() && self.logs.has_trashed(topic.id);
         let restored = image.restored_topics.get(&topic.name).copied().unwrap_or_default();
@@ -557,8 +563,10 @@ impl ReplicaManager {
             if let Some(partition) = &held {
                 partition.set_topic_czxid(topic.czxid);
                 self.apply_pointer(image, partition);
-                configs.apply(partition, placed.replicas.len());
-                self.throttle(partition, &current.overrides);
+                configs.apply(partition, placed.replication_factor());
+                let moved_to = image.planned_move(topic, number).map(|moved| moved.to);
+                let throttles = partition.replica().throttles();
+                throttles.configure(&current.overrides, number, self.broker_id, moved_to);
                 all_applied &= self.apply_state(partition, placed, broker_epoch, intake);
                 partition.abort_once_leading(
                     is_restored && !restored.gets_markers(placed.unclean_epoch),
@@ -701,21 +709,13 @@ impl ReplicaManager {
         for (partition, placed) in partitions.iter().zip(&topic.partitions) {
             if let Some(partition) = partition {
                 let kept_committed = partition.keeps_committed();
-                configs.apply(partition, placed.replicas.len());
+                configs.apply(partition, placed.replication_factor());
                 // It may follow its leader now, if the config permits the loss of records.
                 if kept_committed && let Some(fetchers) = &self.fetchers {
                     fetchers.assign(partition);
                 }
             }
         }
-    }
-
-    fn throttle(&self, partition: &Partition, overrides: &Overrides) {
-        let number = partition.topic_partition().partition;
-        let is_named = |key| throttle::names(overrides.get(key), number, self.broker_id);
-        partition
-            .replica()
-            .throttle(is_named(throttle::LEADER_REPLICAS), is_named(throttle::FOLLOWER_REPLICAS));
     }
 
     fn retire_topic(&self, name: &str) {

@@ -478,7 +478,7 @@ fn who_believes_in_an_earlier_leader_epoch_is_not_served_by_a_follower() {
 fn what_is_throttled_waits_until_all_is_paid_for() {
     let folder = ottla_testing::folder();
     let partition = followed(&folder);
-    partition.replica().throttle(false, true);
+    partition.replica().throttles().as_follower.set(true, None);
     let (key, now) = ((partition.topic_id(), 0), tokio::time::Instant::now());
     let second = std::time::Duration::from_secs(1);
     let mut assignments = Assignments::default();
@@ -486,11 +486,11 @@ fn what_is_throttled_waits_until_all_is_paid_for() {
     assert_eq!(assignments.take_news(100, 0, now).topics.len(), 1);
     assignments.succeeded(key);
     assignments.pause(key, second, now);
-    assert!(!assignments.has_throttled(now) && assignments.next_retry() == Some(now + second));
+    assignments.extend_pauses(now, |_| 2 * second);
+    assert_eq!(assignments.next_retry(), Some(now + second));
     // A second later, the throttle still asks to wait.
     let now = now + second;
-    assert!(assignments.has_throttled(now));
-    assignments.extend_pauses(now + second, now);
+    assignments.extend_pauses(now, |_| second);
     assert!(assignments.take_news(100, 1, now).topics.is_empty());
     assert_eq!(assignments.next_retry(), Some(now + second));
     assert_eq!(assignments.take_news(100, 2, now + second).topics.len(), 1);

@@ -1,16 +1,22 @@
 //! Limits the bandwidth of partition reassignments (KIP-73): one rate for what this broker sends as
 //! a leader, and one for what it fetches as a follower.
 //!
-//! Only replicas listed in the topic's `leader.replication.throttled.replicas` or
-//! `follower.replication.throttled.replicas` are throttled, and only while they are not in sync:
-//! throttling a member of the ISR would delay producers. Bytes are charged after they were sent, so
-//! there is progress at any rate.
+//! Kafka's throttles apply to the replicas in a topic's `leader.replication.throttled.replicas` or
+//! `follower.replication.throttled.replicas`. The moves that the controller has planned have a rate
+//! of their own, and need no configs. It limits only how fast a copy gains on its leader, so that a
+//! partition that grows faster than the rate moves too.
+//!
+//! Replicas in sync are never throttled, since that would delay producers. Bytes are charged after
+//! they were sent, so there is progress at any rate.
 
+use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use ottla_common::clock::Clock;
 use ottla_common::types::BrokerId;
+use ottla_metadata::image::Overrides;
 use ottla_storage::cleaner::pace::Allowance;
 use parking_lot::Mutex;
 
@@ -25,7 +31,7 @@ pub(crate) const FOLLOWER_REPLICAS: &str = "follower.replication.throttled.repli
 /// The longest wait before the rate is read again.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
-pub struct Throttle {
+pub(crate) struct Throttle {
     rate: RateSource,
     clock: Clock,
     /// The rate for which the allowance was created, and the allowance.
@@ -34,12 +40,12 @@ pub struct Throttle {
 
 impl Throttle {
     /// Limits to `rate` bytes per second, which may change at any time.
-    pub fn new(rate: RateSource, clock: Clock) -> Self {
+    pub(crate) fn new(rate: RateSource, clock: Clock) -> Self {
         Self { rate, clock, allowance: Mutex::new((u64::MAX, Allowance::new(u64::MAX))) }
     }
 
     /// Charges this many bytes. Returns how long to wait before sending more; zero means no wait.
-    pub fn count(&self, bytes: u64) -> Duration {
+    pub(crate) fn count(&self, bytes: u64) -> Duration {
         let (mut allowance, rate) = (self.allowance.lock(), (self.rate)());
         if allowance.0 != rate {
             // Drops the debt from the old rate, which may have been far lower.
@@ -48,28 +54,143 @@ impl Throttle {
         let wait_micros = allowance.1.spend(bytes, self.clock.monotonic_micros());
         Duration::from_micros(wait_micros).min(WAIT_MAX)
     }
+}
 
-    /// Whether earlier bytes are not paid for yet, so that nothing should be sent now.
-    pub(crate) fn is_exceeded(&self) -> bool {
-        self.count(0) > Duration::ZERO
+/// Records that a leader has sent, or a follower has received.
+#[derive(Clone, Debug)]
+pub(crate) struct CopiedRecords {
+    pub offsets: Range<i64>,
+    pub bytes: u64,
+    pub high_watermark: i64,
+}
+
+/// The progress of a planned move, as its leader or its new replica sees it.
+#[derive(Clone, Copy, Debug)]
+struct MoveProgress {
+    to: BrokerId,
+    /// In offsets.
+    least_lag: i64,
+    /// Whether the last records have lowered it, and left some.
+    is_gaining: bool,
+}
+
+impl MoveProgress {
+    /// Returns the part of the bytes that has lowered the lag.
+    fn gain(&mut self, copied: &CopiedRecords) -> u64 {
+        let count = copied.offsets.end.saturating_sub(copied.offsets.start).max(1);
+        let lag = copied.high_watermark.saturating_sub(copied.offsets.end).max(0);
+        let gained = (self.least_lag - lag).clamp(0, count);
+        self.least_lag = self.least_lag.min(lag);
+        self.is_gaining = gained > 0 && lag > 0;
+        (copied.bytes as f64 * gained as f64 / count as f64) as u64
+    }
+}
+
+#[derive(Debug, Default)]
+struct ThrottledState {
+    is_listed: bool,
+    planned: Option<MoveProgress>,
+}
+
+/// Which throttles apply to a replica in one role.
+#[derive(Debug, Default)]
+pub(crate) struct Throttled {
+    /// Spares the usual replica the lock.
+    is_any: AtomicBool,
+    state: Mutex<ThrottledState>,
+}
+
+impl Throttled {
+    pub(crate) fn set(&self, is_listed: bool, moved_to: Option<BrokerId>) {
+        let mut state = self.state.lock();
+        let same = state.planned.filter(|progress| Some(progress.to) == moved_to);
+        let new = moved_to.map(|to| MoveProgress { to, least_lag: i64::MAX, is_gaining: true });
+        *state = ThrottledState { is_listed, planned: same.or(new) };
+        self.is_any.store(is_listed || moved_to.is_some(), Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_any(&self) -> bool {
+        self.is_any.load(Ordering::Relaxed)
+    }
+
+    /// Whether a planned move has a backlog to copy.
+    pub(crate) fn has_backlog(&self) -> bool {
+        self.is_any() && self.state.lock().planned.is_some_and(|progress| progress.is_gaining)
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct ReplicaThrottles {
+    pub as_leader: Throttled,
+    pub as_follower: Throttled,
+}
+
+impl ReplicaThrottles {
+    /// `moved_to` is the new broker of a planned move of the partition.
+    pub(crate) fn configure(
+        &self,
+        topic_configs: &Overrides,
+        partition: i32,
+        own_id: BrokerId,
+        moved_to: Option<BrokerId>,
+    ) {
+        let is_listed = |key| names(topic_configs.get(key), partition, own_id);
+        self.as_leader.set(is_listed(LEADER_REPLICAS), moved_to);
+        self.as_follower.set(is_listed(FOLLOWER_REPLICAS), moved_to.filter(|to| *to == own_id));
+    }
+}
+
+/// A broker's throttles in one direction.
+pub(crate) struct Bandwidth {
+    listed: Throttle,
+    planned: Throttle,
+    /// Whether Kafka's throttle is charged for the records that end a backlog. A follower cannot
+    /// tell them from those of a replica in sync.
+    charges_last: bool,
+}
+
+impl Bandwidth {
+    /// How long the next records for `follower` have to wait.
+    pub(crate) fn wait(&self, replica: &Throttled, follower: BrokerId) -> Duration {
+        let state = replica.state.lock();
+        let planned = state.planned.filter(|moved| moved.to == follower && moved.is_gaining);
+        let listed = state.is_listed.then(|| self.listed.count(0));
+        listed.max(planned.map(|_| self.planned.count(0))).unwrap_or_default()
+    }
+
+    pub(crate) fn charge(&self, replica: &Throttled, follower: BrokerId, copied: &CopiedRecords) {
+        let mut state = replica.state.lock();
+        if state.is_listed && (self.charges_last || copied.offsets.end < copied.high_watermark) {
+            self.listed.count(copied.bytes);
+        }
+        if let Some(moved) = &mut state.planned
+            && moved.to == follower
+            && copied.bytes > 0
+        {
+            self.planned.count(moved.gain(copied));
+        }
     }
 }
 
 pub struct Throttles {
-    pub leader: Throttle,
-    pub follower: Throttle,
+    pub(crate) leader: Bandwidth,
+    pub(crate) follower: Bandwidth,
 }
 
 impl Throttles {
-    pub fn new(leader: RateSource, follower: RateSource) -> Arc<Self> {
-        let clock = Clock::system();
-        let follower = Throttle::new(follower, clock.clone());
-        Arc::new(Self { leader: Throttle::new(leader, clock), follower })
+    pub fn new(leader: RateSource, follower: RateSource, planned: &RateSource) -> Arc<Self> {
+        let bandwidth = |listed, charges_last| Bandwidth {
+            listed: Throttle::new(listed, Clock::system()),
+            planned: Throttle::new(planned.clone(), Clock::system()),
+            charges_last,
+        };
+        Arc::new(Self { leader: bandwidth(leader, true), follower: bandwidth(follower, false) })
     }
 
     /// No limits.
     pub fn none() -> Arc<Self> {
-        Self::new(Arc::new(|| u64::MAX), Arc::new(|| u64::MAX))
+        let unlimited: RateSource = Arc::new(|| u64::MAX);
+        Self::new(unlimited.clone(), unlimited.clone(), &unlimited)
     }
 }
 
@@ -84,7 +205,7 @@ pub(crate) fn names(list: Option<&String>, partition: i32, broker_id: BrokerId) 
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicU64, Ordering};
+    use std::sync::atomic::AtomicU64;
 
     use ottla_common::clock::ManualTime;
 
@@ -98,14 +219,35 @@ mod tests {
         let clock = Clock::manual(Arc::clone(&time));
         let source: RateSource = Arc::new(move || now.load(Ordering::Relaxed));
         let throttle = Throttle::new(source, clock);
-        assert!(!throttle.is_exceeded());
+        assert!(throttle.count(0).is_zero());
         assert_eq!(throttle.count(500), Duration::from_millis(500));
-        assert!(throttle.is_exceeded());
+        assert!(!throttle.count(0).is_zero());
         time.advance(500);
-        assert!(!throttle.is_exceeded());
+        assert!(throttle.count(0).is_zero());
         assert_eq!(throttle.count(1 << 40), WAIT_MAX, "the rate may change meanwhile");
         rate.store(u64::MAX, Ordering::Relaxed);
-        assert!(!throttle.is_exceeded());
+        assert!(throttle.count(0).is_zero());
+    }
+
+    #[test]
+    fn a_planned_move_pays_for_its_backlog_and_not_for_new_records() {
+        let clock = Clock::manual(Arc::new(ManualTime::new(1_000, 0)));
+        let throttle = || Throttle::new(Arc::new(|| 1_000), clock.clone());
+        let bandwidth = Bandwidth { listed: throttle(), planned: throttle(), charges_last: true };
+        let (replica, new, other) = (Throttled::default(), BrokerId(4), BrokerId(2));
+        replica.set(false, Some(new));
+        let wait_ms = |follower, offsets, high_watermark| {
+            let copied = CopiedRecords { offsets, bytes: 100, high_watermark };
+            bandwidth.charge(&replica, follower, &copied);
+            bandwidth.wait(&replica, follower).as_millis()
+        };
+        assert_eq!(wait_ms(new, 0..10, 40), 100);
+        assert_eq!(wait_ms(other, 0..10, 40), 0, "a restarted follower is not part of the move");
+        assert_eq!(wait_ms(new, 10..20, 55), 0, "the log has grown by more");
+        assert_eq!(wait_ms(new, 20..30, 55), 150);
+        assert_eq!(wait_ms(new, 30..55, 55), 0, "it is about to join the ISR");
+        replica.set(false, Some(other));
+        assert_eq!(bandwidth.wait(&replica, other).as_millis(), 250, "the next move waits");
     }
 
     #[test]

@@ -1,120 +1,19 @@
-//! Plans reassignments with few moves: to balance a cluster, or to spread topics over chosen
-//! brokers. This file reads the cluster; `planner` decides.
-
-mod execution;
-#[allow(clippy::indexing_slicing, reason = "its indexes are its own numbers, not input")]
-mod layout;
-#[allow(clippy::indexing_slicing, reason = "its indexes are its own numbers, not input")]
-mod planner;
+//! Proposes a reassignment that spreads topics over chosen brokers. This file reads the cluster, and
+//! the controller's planner decides.
 
 use std::collections::BTreeMap;
 
+use ottla_client::admin::{Admin, OngoingReassignment};
 use ottla_common::kafka_client::ClientError;
 use ottla_common::types::{BrokerId, TopicPartition};
+use ottla_moves::balance::planner::{self, SizedPartition, Target};
 
-pub use self::execution::{Transfer, elect_preferred};
-use self::planner::{SizedPartition, Target};
 use super::OperationError;
-use super::drain::{is_cordoned, takes_replicas};
 use super::reassignment::{Placed, Plan};
-use super::topics::{Partition, Topic, describe, leader};
-use ottla_client::admin::{Admin, OngoingReassignment};
+use super::topics::{Partition, Topic, describe};
 
 /// The bytes on disk of partitions.
 type Sizes = BTreeMap<TopicPartition, i64>;
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Share {
-    pub replicas: usize,
-    pub leaders: usize,
-    pub bytes: i64,
-}
-
-#[derive(Debug, Default)]
-pub struct BrokerShare {
-    pub rack: Option<String>,
-    pub before: Share,
-    pub after: Share,
-}
-
-/// What balancing a cluster would change.
-#[derive(Debug)]
-pub struct Balance {
-    pub brokers: BTreeMap<i32, BrokerShare>,
-    /// Only the partitions whose replicas change, or their order.
-    pub plan: Plan,
-    /// How many replicas the plan copies.
-    pub moves: usize,
-    pub moved_bytes: i64,
-    /// The partitions whose leader is not the preferred one of the plan.
-    pub elections: Vec<TopicPartition>,
-}
-
-impl Balance {
-    /// Plans for all running brokers. Those that are being drained end without replicas.
-    pub async fn read(admin: &Admin) -> Result<Self, OperationError> {
-        let topics = settled(admin, &[]).await?;
-        let running = running(admin).await?;
-        let targets = open_targets(admin, &running).await?;
-        let mut replicas = partitions(&topics).flat_map(|(_, each)| &each.replica_nodes);
-        if let Some(id) = replicas.find(|id| !running.iter().any(|broker| broker.id == **id)) {
-            return Err(OperationError::ReplicasOnStoppedBroker(BrokerId(*id)));
-        }
-        // The plan would empty its healthy directories too.
-        for broker in running.iter().filter(|broker| targets.iter().all(|it| it.id != broker.id)) {
-            if !is_cordoned(admin, BrokerId(broker.id)).await? {
-                return Err(OperationError::DirectoryOffline(BrokerId(broker.id)));
-            }
-        }
-        if let Some((topic, replication_factor)) = too_wide(&topics, &targets) {
-            let brokers = targets.len();
-            return Err(OperationError::TooFewUsableBrokers { topic, replication_factor, brokers });
-        }
-        Ok(Self::new(running, &targets, &topics, &sizes(admin).await?))
-    }
-
-    fn new(running: Vec<Target>, targets: &[Target], topics: &[Topic], sizes: &Sizes) -> Self {
-        let share = |Target { id, rack }| (id, BrokerShare { rack, ..BrokerShare::default() });
-        let mut balance = Self {
-            brokers: running.into_iter().map(share).collect(),
-            plan: Plan::new(Vec::new()),
-            moves: 0,
-            moved_bytes: 0,
-            elections: Vec::new(),
-        };
-        let planned = planner::balanced(targets, &sized(topics, sizes));
-        for ((name, partition), replicas) in partitions(topics).zip(planned) {
-            let bytes = sizes.get(&name).copied().unwrap_or(0);
-            balance.add(name, partition, &replicas, bytes);
-        }
-        balance
-    }
-
-    fn add(&mut self, name: TopicPartition, partition: &Partition, planned: &[i32], bytes: i64) {
-        let count = |share: &mut Share, leads: bool| {
-            share.replicas += 1;
-            share.leaders += usize::from(leads);
-            share.bytes += bytes;
-        };
-        let (present, preferred) = (&partition.replica_nodes, planned.first().copied());
-        for &id in present {
-            count(&mut self.brokers.entry(id).or_default().before, leader(partition) == Some(id));
-        }
-        for &id in planned {
-            count(&mut self.brokers.entry(id).or_default().after, preferred == Some(id));
-            if !present.contains(&id) {
-                self.moves += 1;
-                self.moved_bytes += bytes;
-            }
-        }
-        if planned != present {
-            self.plan.partitions.push(placed(&name, planned));
-        }
-        if leader(partition) != preferred {
-            self.elections.push(name);
-        }
-    }
-}
 
 /// Spreads the replicas of topics over these brokers, and over their racks if `by_rack`. The plan
 /// has all their partitions, also those that stay.
@@ -140,7 +39,8 @@ pub async fn propose(
     if let Some((topic, replication_factor)) = too_wide(&topics, &targets) {
         return Err(OperationError::TooFewBrokers { topic, replication_factor });
     }
-    let planned = partitions(&topics).zip(planner::balanced(&targets, &sized(&topics, &sizes)));
+    let planned =
+        partitions(&topics).zip(planner::balanced(&targets, &sized(&topics, &sizes)).replicas);
     Ok(Plan::new(planned.map(|((name, _), replicas)| placed(&name, &replicas)).collect()))
 }
 
@@ -160,8 +60,8 @@ pub fn without_removed(topics: &mut [Topic], moving: &[OngoingReassignment]) {
 /// The size of each partition's largest replica.
 async fn sizes(admin: &Admin) -> Result<Sizes, ClientError> {
     let mut sizes = Sizes::new();
-    for &broker in admin.cluster().refresh(&[]).await?.brokers.keys() {
-        for (name, bytes) in sizes_on(admin, broker).await? {
+    for (_, replicas) in admin.cluster().ask_all(|broker| sizes_on(admin, broker)).await? {
+        for (name, bytes) in replicas {
             let size = sizes.entry(name).or_default();
             *size = bytes.max(*size);
         }
@@ -196,17 +96,7 @@ pub(super) async fn settled(admin: &Admin, names: &[String]) -> Result<Vec<Topic
 async fn running(admin: &Admin) -> Result<Vec<Target>, ClientError> {
     let metadata = admin.cluster().refresh(&[]).await?;
     let brokers = metadata.brokers.values();
-    Ok(brokers.map(|broker| Target { id: broker.id.0, rack: broker.rack.clone() }).collect())
-}
-
-async fn open_targets(admin: &Admin, running: &[Target]) -> Result<Vec<Target>, OperationError> {
-    let mut targets = Vec::new();
-    for broker in running {
-        if takes_replicas(admin, BrokerId(broker.id)).await? {
-            targets.push(broker.clone());
-        }
-    }
-    Ok(targets)
+    Ok(brokers.map(|broker| Target::unlimited(broker.id.0, broker.rack.clone())).collect())
 }
 
 fn partitions(topics: &[Topic]) -> impl Iterator<Item = (TopicPartition, &Partition)> {

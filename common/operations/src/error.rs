@@ -22,29 +22,15 @@ pub enum OperationError {
     TooFewBrokers { topic: String, replication_factor: usize },
     #[error("replication factor {factor} needs as many brokers, but {brokers} can take replicas")]
     FactorTooLarge { factor: usize, brokers: usize },
+    #[error("{0}")]
+    MoveRefused(String),
     #[error(
-        "topic {topic} needs {replication_factor} brokers for its replicas, and {brokers} are \
-         running, not drained and without an offline directory"
+        "the controller cannot drain or balance brokers: it is of an earlier version, or not \
+         Ottla; finish the upgrade, or use \"ottla topics reassign\""
     )]
-    TooFewUsableBrokers { topic: String, replication_factor: usize, brokers: usize },
-    #[error("broker {0} has replicas and is down; start it, or drain it")]
-    ReplicasOnStoppedBroker(BrokerId),
-    #[error("broker {0} has a log directory that is offline; repair it, or drain the broker")]
-    DirectoryOffline(BrokerId),
+    NoMover,
     #[error("{} partitions are being reassigned: {}; wait for them", .0.len(), first_names(.0))]
     StillMoving(Vec<TopicPartition>),
-    #[error(
-        "{0} is on every other broker that takes replicas; add a broker, or reduce the replicas"
-    )]
-    NoOtherBroker(TopicPartition),
-    #[error(
-        "broker {broker} is down, and {} of its partitions have no leader to copy from: {}; start \
-         it again (after a restore from a bucket: any empty broker with its ID), or delete these \
-         topics",
-        .partitions.len(),
-        first_names(.partitions)
-    )]
-    NoLeaderToCopyFrom { broker: BrokerId, partitions: Vec<TopicPartition> },
     #[error("cannot tell if broker {broker} is drained: {error}")]
     CordonUnknown { broker: BrokerId, error: ClientError },
     #[error(
@@ -52,14 +38,6 @@ pub enum OperationError {
          and restart it"
     )]
     CordonedInFile(BrokerId),
-    /// A drain failed with `cause`, and undoing its cordon with `error`.
-    #[error("{cause}; broker {broker} stays closed to new replicas: {error}")]
-    StaysCordoned { broker: BrokerId, cause: Box<Self>, error: ClientError },
-    #[error(
-        "the reassignment was cancelled: {replicas} replicas stay on broker {broker}; run the \
-         command again"
-    )]
-    DrainCancelled { broker: BrokerId, replicas: usize },
     #[error("cannot make a random salt: {0}")]
     NoSalt(String),
     #[error("cannot delete {path}: {error}")]
@@ -70,9 +48,7 @@ impl OperationError {
     /// The failed request behind this error, if there is one.
     pub fn client_error(&self) -> Option<&ClientError> {
         match self {
-            Self::Client(error)
-            | Self::CordonUnknown { error, .. }
-            | Self::StaysCordoned { error, .. } => Some(error),
+            Self::Client(error) | Self::CordonUnknown { error, .. } => Some(error),
             _ => None,
         }
     }

@@ -15,6 +15,7 @@ pub mod health;
 mod history;
 pub mod lag;
 pub mod mirror;
+pub mod moves;
 pub mod offset_reset;
 pub mod producers;
 pub mod quotas;

@@ -3,14 +3,20 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use ottla_common::kafka_client::ClientError;
 use ottla_common::types::{BrokerId, TopicPartition};
+use ottla_moves::requests::MoveReply;
 use ottla_protocol::{metadata_age, open_listeners};
 
-use super::OperationError;
 use super::drain::is_cordoned;
+use super::history::within;
 use super::topics::{self, Partition, Topic, leader};
+use super::{OperationError, moves};
 use ottla_client::admin::Admin;
+
+/// How long the status waits for a broker that the cluster lists.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub struct ClusterStatus {
@@ -23,8 +29,10 @@ pub struct ClusterStatus {
     pub health: Health,
     /// The partitions that are being reassigned.
     pub moving: Vec<TopicPartition>,
-    /// Why the state of some brokers is unknown. They show as up.
-    pub warnings: Vec<OperationError>,
+    /// The controller's plans; `None` if they are unknown.
+    pub moves: Option<MoveReply>,
+    /// What could not be read. A broker that refuses to say whether it is drained shows as up.
+    pub warnings: Vec<String>,
 }
 
 #[derive(Debug, Default)]
@@ -47,6 +55,8 @@ pub enum BrokerState {
     Up,
     Draining,
     Drained,
+    /// The cluster lists it, but it does not answer.
+    Unreachable,
     #[default]
     Down,
 }
@@ -65,6 +75,7 @@ impl BrokerState {
             Self::Up => "up",
             Self::Draining => "draining",
             Self::Drained => "drained",
+            Self::Unreachable => "unreachable",
             Self::Down => "down",
         }
     }
@@ -93,21 +104,32 @@ impl ClusterStatus {
         let moving = admin.list_partition_reassignments().await?;
         let (mut loads, health) = survey(&described);
         let (mut brokers, mut warnings) = (Vec::new(), Vec::new());
-        for broker in &cluster.brokers {
+        let asked =
+            cluster.brokers.iter().map(|broker| ask_broker(admin, BrokerId(broker.broker_id)));
+        let (answers, moves) = tokio::join!(join_all(asked), moves::status(admin, ANSWER_TIMEOUT));
+        let moves = moves.unwrap_or_else(|error| {
+            warnings.push(format!("cannot tell if replicas are to move: {error}"));
+            None
+        });
+        for (broker, (is_cordoned, disk_bytes)) in cluster.brokers.iter().zip(answers) {
             let id = broker.broker_id;
             let load = loads.remove(&id).unwrap_or_default();
-            let is_cordoned = is_cordoned(admin, BrokerId(id)).await.unwrap_or_else(|error| {
-                warnings.push(error);
-                false
-            });
+            let state = match &is_cordoned {
+                Ok(is_cordoned) => BrokerState::of(*is_cordoned, load),
+                Err(error) if error.client_error().is_some_and(ClientError::is_retriable) => {
+                    BrokerState::Unreachable
+                }
+                Err(_) => BrokerState::Up,
+            };
+            warnings.extend(is_cordoned.err().map(|error| error.to_string()));
             brokers.push(BrokerStatus {
                 id,
                 address: Some(format!("{}:{}", broker.host, broker.port)),
                 rack: broker.rack.as_ref().map(ToString::to_string),
                 is_controller: id == cluster.controller_id,
-                state: BrokerState::of(is_cordoned, load),
+                state,
                 load,
-                disk_bytes: disk_bytes(admin, BrokerId(id)).await,
+                disk_bytes,
                 open_listeners: open_listeners::get(broker),
             });
         }
@@ -121,13 +143,26 @@ impl ClusterStatus {
             topics: described.len(),
             health,
             moving: moving.into_iter().map(|each| each.partition).collect(),
+            moves,
             warnings,
         })
     }
 }
 
+/// Whether the broker is cordoned, and the size of its logs.
+async fn ask_broker(
+    admin: &Admin,
+    broker: BrokerId,
+) -> (Result<bool, OperationError>, Option<i64>) {
+    let cordon =
+        within(ANSWER_TIMEOUT, "DescribeConfigs", async { Ok(is_cordoned(admin, broker).await) });
+    let (cordon, bytes) = tokio::join!(cordon, disk_bytes(admin, broker));
+    (cordon.unwrap_or_else(|error| Err(OperationError::CordonUnknown { broker, error })), bytes)
+}
+
 async fn disk_bytes(admin: &Admin, broker: BrokerId) -> Option<i64> {
-    let dirs = admin.describe_log_dirs(broker, None).await.ok()?;
+    let describing = admin.describe_log_dirs(broker, None);
+    let dirs = within(ANSWER_TIMEOUT, "DescribeLogDirs", describing).await.ok()?;
     let partitions = dirs.iter().flat_map(|dir| &dir.topics).flat_map(|topic| &topic.partitions);
     Some(partitions.map(|partition| partition.partition_size).sum())
 }

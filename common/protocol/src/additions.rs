@@ -27,12 +27,17 @@ pub const COPY_TAG: u32 = 10_005;
 /// In the response, beside [`COPY_TAG`].
 pub const COPIED_BATCHES_TAG: u32 = 10_006;
 pub const SCRUB_TAG: u32 = 10_007;
+pub const MOVES_TAG: u32 = 10_008;
 pub const HISTORY_TAG: u32 = 10_020;
 pub const ROLES_TAG: u32 = 10_048;
 pub const REGISTRY_LOG_TAG: u32 = 10_081;
 pub const MIRROR_TAG: u32 = 10_200;
 pub const MIRROR_PEER_TAG: u32 = 10_201;
 pub const BUCKET_TAG: u32 = 10_470;
+
+// DescribeLogDirs response.
+/// In each directory, for brokers: the bytes of spare copies in its trash, as a `u64`.
+pub const SPARE_BYTES_TAG: u32 = 10_000;
 
 // DeleteTopics.
 pub const TRASH_TAG: u32 = 10_000;
@@ -100,6 +105,8 @@ pub enum OwnRequest {
     Copy,
     /// `ScrubRequest` and `ScrubReport`. Needs Describe on the cluster, or Alter to start a scrub.
     Scrub,
+    /// `MoveRequest` and `MoveReply`. Needs Describe on the cluster, and more for a change.
+    Moves,
     /// `HistoryQuery` and `HistoryReport`. The report has only what the client may describe.
     History,
     /// Empty, and `TrafficReport`. Needs Describe on the cluster.
@@ -125,7 +132,7 @@ enum Sender {
 
 /// The request, its carrier, its tag and its sender. If a carrier has several of these tags, the
 /// first row counts.
-const OWN_REQUESTS: [(OwnRequest, ApiKey, u32, Sender); 13] = [
+const OWN_REQUESTS: [(OwnRequest, ApiKey, u32, Sender); 14] = [
     (OwnRequest::Mirror, ApiKey::DescribeCluster, MIRROR_TAG, Sender::Anyone),
     (OwnRequest::MirrorPeer, ApiKey::DescribeCluster, MIRROR_PEER_TAG, Sender::Broker),
     (OwnRequest::RegistryLog, ApiKey::DescribeCluster, REGISTRY_LOG_TAG, Sender::Broker),
@@ -133,6 +140,7 @@ const OWN_REQUESTS: [(OwnRequest, ApiKey, u32, Sender); 13] = [
     (OwnRequest::Ping, ApiKey::DescribeCluster, PING_TAG, Sender::Broker),
     (OwnRequest::Copy, ApiKey::DescribeCluster, COPY_TAG, Sender::Broker),
     (OwnRequest::Scrub, ApiKey::DescribeCluster, SCRUB_TAG, Sender::Anyone),
+    (OwnRequest::Moves, ApiKey::DescribeCluster, MOVES_TAG, Sender::Anyone),
     (OwnRequest::History, ApiKey::DescribeCluster, HISTORY_TAG, Sender::Anyone),
     (OwnRequest::Traffic, ApiKey::DescribeCluster, TRAFFIC_TAG, Sender::Anyone),
     (OwnRequest::Roles, ApiKey::DescribeCluster, ROLES_TAG, Sender::Anyone),

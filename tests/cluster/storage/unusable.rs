@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use ottla_client::admin::{Admin, NewTopic};
 use ottla_client::producer::{Producer, ProducerOptions};
 use ottla_common::types::{BrokerId, TopicPartition};
-use ottla_operations::balance::Balance;
+use ottla_moves::requests::MoveRequest;
 use ottla_operations::health::{HealthProblem, HealthReport};
 use ottla_operations::replication_factor;
 use ottla_protocol::ErrorCode;
@@ -62,7 +62,10 @@ async fn a_broker_without_one_of_its_directories_says_so_and_is_spared_new_repli
     let refusal = admin.alter_partition_reassignments(&moved).await.unwrap().remove(0).1;
     assert!(refusal.unwrap_err().to_string().contains("a log directory of it is missing"));
     assert!(replication_factor::plan(&admin, "anywhere", 2).await.is_err());
-    let refusal = Balance::read(&admin).await.unwrap_err().to_string();
+    let refusal = ottla_operations::moves::ask(&admin, MoveRequest::PlanBalance)
+        .await
+        .unwrap_err()
+        .to_string();
     assert!(refusal.contains("broker 1 has a log directory that is offline"), "{refusal}");
     brokers.stop().await;
 }

@@ -92,6 +92,7 @@ pub struct BrokerConfig {
     pub network: NetworkConfig,
     pub replication: ReplicationConfig,
     pub throttles: ThrottleRates,
+    pub cluster_moves_disk_max_percent: u64,
     /// Background work on all logs. The configs of single logs are in [`super::TopicConfig`].
     pub logs: LogsConfig,
     pub topics: TopicsConfig,
@@ -195,6 +196,8 @@ pub struct ReplicationConfig {
 /// How fast replicas are copied, in bytes per second.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ThrottleRates {
+    /// `cluster.moves.bytes.per.second`.
+    pub planned_rate: u64,
     /// `leader.replication.throttled.rate`.
     pub leader_rate: u64,
     /// `follower.replication.throttled.rate`.
@@ -372,7 +375,9 @@ impl BrokerConfig {
             access: AccessConfig::read(&read),
             network: read.network(),
             replication: read.replication(),
+            cluster_moves_disk_max_percent: read.u64("cluster.moves.disk.max.percent"),
             throttles: ThrottleRates {
+                planned_rate: read.u64("cluster.moves.bytes.per.second"),
                 leader_rate: read.u64("leader.replication.throttled.rate"),
                 follower_rate: read.u64("follower.replication.throttled.rate"),
                 move_rate: read.u64("replica.alter.log.dirs.io.max.bytes.per.second"),

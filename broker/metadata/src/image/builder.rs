@@ -10,7 +10,7 @@ use ottla_common::acl::ResourcePattern;
 use ottla_common::cluster_tree::{
     AdoptionPhase, BrokerRegistration, BucketOwner, ClusterId, ConfigKind, ConfigOverrides,
     ControllerEpoch, ControllerRegistration, DelegationToken, DeletedTopic, DiskReport,
-    FinalizedFeatures, ImpairmentReport, InterBrokerSecret, InvalidValue, LogReport,
+    FinalizedFeatures, ImpairmentReport, InterBrokerSecret, InvalidValue, LogReport, MovePlans,
     PartitionState, ProducerIdBlock, ProducerIdRange, QuotaEntity, RESTORED_PATH, ResourceAcls,
     RestoredSettings, RestoredTopic, TopicAssignment, TrashedTopic, TreeHistory, TreePath,
 };
@@ -187,11 +187,7 @@ impl ImageBuilder {
                 self.delta.topics.insert(name.as_str().into());
                 self.image.mirrors.set_topic(name, data, stat)?;
             }
-            TreePath::Restored => {
-                let what = "says that the coordinators were restored from an older copy (set \
-                            again the configs that have changed since, then remove the znode)";
-                self.note_flaw(&TreePath::Restored, RESTORED_PATH, Some(what.to_owned()));
-            }
+            TreePath::Restored => self.note_restore(),
             TreePath::BucketOwner => self.image.remote.owner = Some(BucketOwner::decode(data)?),
             TreePath::RestoredSettings => self.set_restored(Some(RestoredSettings::decode(data)?)),
             TreePath::RemoteLog(id, partition) => {
@@ -200,11 +196,26 @@ impl ImageBuilder {
             }
             TreePath::PurgedRemoteLogs(id) => _ = self.image.remote.purged.insert(id),
             TreePath::Adoption => self.set_adoption(AdoptionPhase::decode(data)?),
+            TreePath::MovePlans => self.set_move_plans(data, stat)?,
             TreePath::History => {
                 let value = TreeHistory::decode(data)?;
                 self.image.history = Guarded { value, node_version: stat.version };
             }
         }
+        Ok(())
+    }
+
+    fn note_restore(&mut self) {
+        let what = "says that the coordinators were restored from an older copy (set again the \
+                    configs that have changed since, then remove the znode)";
+        self.note_flaw(&TreePath::Restored, RESTORED_PATH, Some(what.to_owned()));
+    }
+
+    /// Unreadable plans count as none, and the next plan replaces them.
+    fn set_move_plans(&mut self, data: &[u8], stat: &Stat) -> Result<(), InvalidValue> {
+        let empty = Guarded { value: Arc::default(), node_version: stat.version };
+        let plans = self.image.move_plans.insert(empty);
+        plans.value = Arc::new(MovePlans::decode(data)?);
         Ok(())
     }
 
@@ -455,6 +466,7 @@ impl ImageBuilder {
                 self.image.deleted_topics.remove(&id);
                 self.delta.deleted_topics.insert(id);
             }
+            Some(TreePath::MovePlans) => self.image.move_plans = None,
             Some(TreePath::BucketOwner) => self.image.remote.owner = None,
             Some(TreePath::RestoredSettings) => self.set_restored(None),
             Some(TreePath::RemoteLog(id, partition)) => {

@@ -71,6 +71,13 @@ impl Flaws {
         self.any(Scope::AllTopics)
     }
 
+    /// Whether the assignment of a topic, or the state of one of its partitions, is flawed.
+    pub fn concern_replicas_of(&self, topic: &str) -> bool {
+        let first = (Scope::Topic(topic.to_owned()), TopicAssignment::path(topic), Origin::Node);
+        let found = self.found.get_next(&first);
+        found.is_some_and(|((scope, path, _), _)| *scope == first.0 && path.starts_with(&first.1))
+    }
+
     /// Whether the node at this path is unreadable, missing or contradicted.
     pub fn concern(&self, path: &str) -> bool {
         let Some(scope) = TreePath::parse(path).as_ref().map(Scope::of) else { return false };

@@ -19,15 +19,16 @@ use std::sync::Arc;
 
 use ottla_common::cluster_tree::{
     ConfigKind, ConfigOverrides, DelegationToken, DeletedTopic, FinalizedFeatures, MirrorLink,
-    MirroredTopic, PartitionAssignment, PartitionState, ProducerIdBlock, ProducerIdRange,
-    QuotaEntity, RemoteLog, ResourceAcls, StoredRole, TopicAssignment, TrashedTopic, TreePath,
+    MirroredTopic, MovePlans, PartitionAssignment, PartitionState, ProducerIdBlock,
+    ProducerIdRange, QuotaEntity, RemoteLog, ResourceAcls, StoredRole, TopicAssignment,
+    TrashedTopic, TreePath,
 };
 use ottla_common::coordination::protocol::Op;
 use ottla_common::types::Zxid;
 use ottla_metadata::image::{Guarded, MetadataImage, Overrides, PartitionImage, TopicImage};
 
 use crate::controller::writes::{
-    TreeChange, create_node, forgetting, partition_nodes, topic_check,
+    TreeChange, create_node, forgetting, partition_nodes, put_node, topic_check,
 };
 
 /// The writes that bring a tree up to date with an image.
@@ -276,6 +277,12 @@ impl Plan {
                 0 => create_node(path, data),
                 _ => Op::SetData { path, data, version: None },
             });
+        }
+        if let Some(plans) = &known.move_plans
+            && tree.move_plans.as_ref().is_none_or(|held| held.value != plans.value)
+        {
+            let version = tree.move_plans.as_ref().map(|held| held.node_version);
+            self.add_node(put_node(MovePlans::PATH.to_owned(), plans.value.encode(), version));
         }
         if let Some(block) = &known.producer_ids {
             let (path, data) = (ProducerIdBlock::PATH.to_owned(), block.value.encode());

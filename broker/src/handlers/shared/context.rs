@@ -32,6 +32,7 @@ use crate::groups::Groups;
 use crate::handlers::produce::TakenBack;
 use crate::metrics::Metrics;
 use crate::mirror::Mirrors;
+use crate::mover::Mover;
 use crate::network::descriptors::Descriptors;
 use crate::network::unread_replies::UnreadReplies;
 use crate::network::{Close, ConnectionInfo, Reply};
@@ -81,6 +82,7 @@ pub struct Parts {
     pub share: Arc<Shares>,
     pub schemas: Arc<Schemas>,
     pub mirrors: Arc<Mirrors>,
+    pub(crate) mover: Arc<Mover>,
     pub(crate) tiering: Arc<Tiering>,
     pub logins: Arc<Logins>,
     pub metrics: Arc<Metrics>,
@@ -114,6 +116,7 @@ pub struct Services {
     pub share: Arc<Shares>,
     pub schemas: Arc<Schemas>,
     pub mirrors: Arc<Mirrors>,
+    pub(crate) mover: Arc<Mover>,
     pub(crate) tiering: Arc<Tiering>,
     pub audit: Option<AuditLog>,
     pub quotas: Arc<Quotas>,
@@ -190,6 +193,7 @@ impl Parts {
             share: services.share,
             schemas: services.schemas,
             mirrors: services.mirrors,
+            mover: services.mover,
             tiering: services.tiering,
             metrics,
             problems: services.problems,

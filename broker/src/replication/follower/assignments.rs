@@ -21,6 +21,7 @@ use crate::replication::partition::Partition;
 use crate::replication::partition::replica::FollowPosition;
 use crate::replication::rules::leadership::succession::Successor;
 use crate::replication::rules::pipeline::stream::{Intake, Stream};
+use crate::replication::throttle::Throttled;
 
 /// The first pause after an error; it doubles up to `replica.fetch.backoff.ms`. Short, because the
 /// most common error is that a new leader does not know of its election yet.
@@ -57,7 +58,7 @@ pub(crate) struct Assignments {
     unflushed: BTreeSet<Key>,
     /// Paused partitions, by the end of their pause.
     paused: BTreeSet<(Instant, Key)>,
-    /// Partitions whose last answer was throttled, until they are fetched again.
+    /// Partitions whose next fetch waits for their throttle.
     throttled: BTreeSet<Key>,
     /// The number of partitions in the leader's session.
     sent_count: usize,
@@ -104,6 +105,10 @@ impl Assignments {
         self.throttled.remove(&key);
         // Kept, because the leader's session still contains the partition.
         let sent = self.followed.remove(&key).and_then(|known| known.sent);
+        // A small partition arrives in its first response, so that has to wait too.
+        if sent.is_none() && partition.replica().throttles().as_follower.has_backlog() {
+            self.throttled.insert(key);
+        }
         let followed = Followed {
             partition: Arc::clone(partition),
             leader_epoch,
@@ -262,27 +267,16 @@ impl Assignments {
         }
     }
 
-    /// Throttled partitions whose pause is over.
-    fn held(&self, now: Instant) -> impl Iterator<Item = Key> {
-        let is_held = move |key: &&Key| {
-            self.followed.get(key).is_some_and(|followed| {
-                // The topic's config may have changed since.
-                followed.partition.replica().is_throttled_as_follower()
-                    && followed.retry_at.is_none_or(|at| at <= now)
-            })
-        };
-        self.throttled.iter().filter(is_held).copied()
-    }
-
-    /// Whether a throttled partition is ready to be fetched.
-    pub(crate) fn has_throttled(&self, now: Instant) -> bool {
-        self.held(now).next().is_some()
-    }
-
-    /// Extends the pauses of throttled partitions, because others have used up the bandwidth.
-    pub(crate) fn extend_pauses(&mut self, until: Instant, now: Instant) {
-        let held: Vec<Key> = self.held(now).collect();
-        held.into_iter().for_each(|key| self.pause_until(key, until));
+    /// Pauses the throttled partitions that are due again, if others have used up the bandwidth.
+    pub(crate) fn extend_pauses(&mut self, now: Instant, wait: impl Fn(&Throttled) -> Duration) {
+        let due = self.throttled.iter().filter_map(|key| {
+            let followed = self.followed.get(key)?;
+            let is_due = followed.retry_at.is_none_or(|at| at <= now);
+            is_due.then(|| (*key, wait(&followed.partition.replica().throttles().as_follower)))
+        });
+        for (key, wait) in due.filter(|(_, wait)| !wait.is_zero()).collect::<Vec<_>>() {
+            self.pause_until(key, now + wait);
+        }
     }
 
     pub(crate) fn next_retry(&self) -> Option<Instant> {
@@ -359,7 +353,7 @@ impl Assignments {
 impl Followed {
     fn state(&self) -> FetchState {
         let position = self.partition.replica().follow_position();
-        let is_throttled = self.partition.replica().is_throttled_as_follower();
+        let is_throttled = self.partition.replica().throttles().as_follower.is_any();
         FetchState { leader_epoch: self.leader_epoch, position, is_throttled }
     }
 

@@ -40,7 +40,7 @@ use crate::replication::partition::{FollowError, Partition};
 use crate::replication::rules::leadership::succession::Successor;
 use crate::replication::rules::pipeline::credits::{Credits, Taken};
 use crate::replication::rules::pipeline::stream::Verdict;
-use crate::replication::throttle::Throttles;
+use crate::replication::throttle::{CopiedRecords, Throttles};
 
 /// The pause before reconnecting to a leader.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(50);
@@ -262,13 +262,8 @@ impl Fetcher {
         }
         let now = Instant::now();
         let mut assignments = self.assignments.lock();
-        if assignments.has_throttled(now) {
-            // Charging 0 bytes only asks how long the shared throttle is still exceeded.
-            let wait = self.fetching.throttles.follower.count(0);
-            if !wait.is_zero() {
-                assignments.extend_pauses(now + wait, now);
-            }
-        }
+        let Fetching { throttles, peers, .. } = &*self.fetching;
+        assignments.extend_pauses(now, |replica| throttles.follower.wait(replica, peers.own_id()));
         let is_due = session.credits.is_due() && assignments.asks_for_something();
         (is_due || assignments.has_news(now)).then(|| {
             let max_bytes = self.fetching.rules.partition_max_bytes;
@@ -387,6 +382,8 @@ impl Fetcher {
         }
         let size = data.records.as_ref().map_or(0, |records| records.len() as u64);
         let PartitionData { high_watermark, log_start_offset, .. } = data;
+        let throttled = &partition.replica().throttles().as_follower;
+        let throttled_from = throttled.is_any().then(|| partition.log().log_end_offset());
         let taken = take_data(recipient, data);
         if only_appends && partition.log().lacks_start(log_start_offset) {
             let trimmed =
@@ -402,12 +399,14 @@ impl Fetcher {
         if !only_appends {
             assignments.restart(key);
         }
+        let Some(start) = throttled_from else { return };
+        let (bandwidth, own_id) = (&self.fetching.throttles.follower, self.fetching.peers.own_id());
+        let end = partition.log().log_end_offset();
+        let copied = CopiedRecords { offsets: start..end, bytes: size, high_watermark };
+        bandwidth.charge(throttled, own_id, &copied);
         // A replica that has reached the high watermark counts as in sync, and is not throttled.
-        if partition.replica().is_throttled_as_follower()
-            && partition.log().log_end_offset() < high_watermark
-        {
-            let wait = self.fetching.throttles.follower.count(size);
-            assignments.pause(key, wait, Instant::now());
+        if end < high_watermark {
+            assignments.pause(key, bandwidth.wait(throttled, own_id), Instant::now());
         }
     }
 

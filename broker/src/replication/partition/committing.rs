@@ -1,8 +1,6 @@
 //! How a leader's writes become final: the high watermark, the followers' positions and the ISR,
 //! and the waits for them.
 
-use std::sync::atomic::Ordering;
-
 use ottla_common::types::BrokerId;
 use ottla_protocol::error_code::ErrorCode;
 use tokio::time::Instant;
@@ -198,7 +196,7 @@ impl Partition {
 
     /// Whether sends to this follower are throttled. Those that commits wait for never are.
     pub(crate) fn is_throttled_for(&self, follower: BrokerId) -> bool {
-        self.replica.throttled.0.load(Ordering::Relaxed)
+        self.replica.throttles().as_leader.is_any()
             && self.leading().is_some_and(|leading| !leading.waits_for(follower))
     }
 }

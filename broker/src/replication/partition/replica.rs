@@ -19,6 +19,7 @@ use crate::replication::follower_session::FollowerUpdate;
 use crate::replication::rules::divergence::{LogEnd, is_prefix, mirrored_end_of};
 use crate::replication::rules::leadership::Ends;
 use crate::replication::rules::settings::{Durability, PartitionSettings};
+use crate::replication::throttle::ReplicaThrottles;
 use crate::replication::unified_log::UnifiedLog;
 use crate::replication::unified_log::remote_part::RemotePart;
 use crate::replication::watchers::Watchers;
@@ -30,9 +31,7 @@ pub struct Replica {
     pub(super) watchers: Watchers,
     pub(super) handover: Handover,
     pub(super) settings: ArcSwap<PartitionSettings>,
-    /// Whether this replica is throttled (as leader, as follower) while the follower is not in
-    /// sync.
-    pub(super) throttled: (AtomicBool, AtomicBool),
+    throttles: ReplicaThrottles,
     /// Bytes appended since the last flush request.
     pub(super) unflushed_size: AtomicUsize,
     pub(super) committed: Committed,
@@ -85,7 +84,7 @@ impl Replica {
             watchers,
             handover: Handover::default(),
             settings: ArcSwap::from_pointee(settings),
-            throttled: Default::default(),
+            throttles: Default::default(),
             unflushed_size: AtomicUsize::new(0),
             committed: Committed::default(),
             mirroring: Mirroring::default(),
@@ -117,16 +116,8 @@ impl Replica {
         self.settings.load().durability == Durability::Disk
     }
 
-    /// Enables throttling of what this replica sends to followers that are not in sync
-    /// (`as_leader`), and of what it fetches itself (`as_follower`).
-    pub fn throttle(&self, as_leader: bool, as_follower: bool) {
-        self.throttled.0.store(as_leader, Ordering::Relaxed);
-        self.throttled.1.store(as_follower, Ordering::Relaxed);
-    }
-
-    /// Whether this replica's fetches are throttled while it is not in sync.
-    pub(crate) fn is_throttled_as_follower(&self) -> bool {
-        self.throttled.1.load(Ordering::Relaxed)
+    pub(crate) fn throttles(&self) -> &ReplicaThrottles {
+        &self.throttles
     }
 
     /// Sets `unclean.leader.election.enable`, with which an operator permits the loss of committed

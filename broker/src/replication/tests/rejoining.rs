@@ -123,7 +123,7 @@ fn a_replica_is_not_throttled_while_its_joining_is_written() {
     let partition = leased(&folder, Arc::new(|_| true));
     partition.apply(&led_for_two(), Some(BrokerEpoch(0))).unwrap();
     remove_follower(&partition);
-    partition.replica().throttle(true, false);
+    partition.replica().throttles().as_leader.set(true, None);
     assert!(report(&partition, EMPTY) && partition.is_throttled_for(FOLLOWER));
     let session = FollowerSession::new(FOLLOWER, 7);
     list(&partition, &session, EMPTY);

@@ -72,6 +72,28 @@ async fn alter(
     results.into_iter().try_for_each(|(_, result)| result)
 }
 
+/// Changes the configs of these brokers, or of all, as far as they are running: only a broker itself
+/// takes its configs. Returns the running brokers.
+async fn alter_brokers(
+    admin: &Admin,
+    only: Option<&BTreeSet<BrokerId>>,
+    changes: &[ConfigChange],
+) -> Result<Vec<BrokerId>, ClientError> {
+    let altered = admin.cluster().ask_all(|id| async move {
+        if only.is_some_and(|only| !only.contains(&id)) {
+            return Ok(());
+        }
+        alter(admin, vec![(ConfigResource::broker(id), changes.to_vec())]).await
+    });
+    Ok(altered.await?.into_iter().map(|(id, ())| id).collect())
+}
+
+/// A list that is too long for a config names all replicas of the topic instead.
+fn list_of(replicas: BTreeSet<String>) -> String {
+    let list = replicas.into_iter().collect::<Vec<_>>().join(",");
+    if i16::try_from(list.len()).is_ok() { list } else { "*".to_owned() }
+}
+
 /// Limits the bytes per second that each broker sends, and fetches, for a plan. Call it before the
 /// plan starts.
 pub async fn set(
@@ -83,15 +105,15 @@ pub async fn set(
     let mut topics = replicas_of(plan, present);
     add_ongoing(&mut topics, &admin.list_partition_reassignments().await?);
     let topics = topics.into_iter().map(|(topic, sides)| {
-        let lists = sides.map(|side| side.into_iter().collect::<Vec<_>>().join(","));
+        let lists = sides.map(list_of);
         let changes = REPLICAS.into_iter().zip(lists);
         let changes = changes.map(|(key, list)| ConfigChange::set(key, list)).collect();
         (ConfigResource::topic(topic), changes)
     });
     let rates = || RATES.map(|key| ConfigChange::set(key, bytes_per_second.to_string())).to_vec();
-    let brokers = brokers_of(plan, present).into_iter();
-    let brokers = brokers.map(|id| (ConfigResource::broker(id), rates()));
-    alter(admin, topics.chain(brokers).collect()).await
+    alter_brokers(admin, Some(&brokers_of(plan, present)), &rates()).await?;
+    // Last, since rates alone throttle nothing.
+    alter(admin, topics.collect()).await
 }
 
 /// Limits the bytes per second that each broker copies to the log directories of a plan. Call it
@@ -104,7 +126,7 @@ pub async fn set_for_log_dirs(
     let mut brokers = BTreeSet::new();
     brokers.extend(plan.wanted_dirs().keys().map(|replica| replica.broker));
     let rate = || vec![ConfigChange::set(LOG_DIRS_RATE, bytes_per_second.to_string())];
-    alter(admin, brokers.into_iter().map(|id| (ConfigResource::broker(id), rate())).collect()).await
+    alter_brokers(admin, Some(&brokers), &rate()).await.map(drop)
 }
 
 /// Removes the throttles from all live brokers and from the topics of the plan, and returns the
@@ -122,18 +144,15 @@ pub async fn clear_if_idle(
     if moves.iter().any(log_dirs::DirectoryMove::is_moving) {
         return Ok(None);
     }
-    let known = admin.describe_cluster(false).await?.brokers;
-    let mut brokers: Vec<BrokerId> = known.iter().map(|each| BrokerId(each.broker_id)).collect();
-    brokers.sort_unstable();
     let none =
         |keys: &[&str]| -> Vec<_> { keys.iter().copied().map(ConfigChange::delete).collect() };
     let rates = [RATES.as_slice(), &[LOG_DIRS_RATE]].concat();
-    let of_brokers = brokers.iter().map(|id| (ConfigResource::broker(*id), none(&rates)));
+
     let (topics, _) = described(admin, &plan.topics()).await?;
     let topics = topics.into_iter().filter_map(|topic| topic.name);
     let of_topics = topics.map(|topic| (ConfigResource::topic(topic.as_str()), none(&REPLICAS)));
-    alter(admin, of_brokers.chain(of_topics).collect()).await?;
-    Ok(Some(brokers))
+    alter(admin, of_topics.collect()).await?;
+    alter_brokers(admin, None, &none(&rates)).await.map(Some)
 }
 
 #[cfg(test)]
@@ -158,6 +177,12 @@ mod tests {
         add_ongoing(&mut topics, &[ongoing]);
         let [senders, fetchers] = &topics["orders"];
         assert!(senders.contains("0:1") && fetchers.contains("0:2"));
+    }
+
+    #[test]
+    fn a_list_of_thousands_of_replicas_becomes_a_star() {
+        let list = |count: i32| list_of((0..count).map(|number| format!("{number}:1")).collect());
+        assert_eq!([list(2), list(6000)], ["0:1,1:1", "*"]);
     }
 
     #[test]

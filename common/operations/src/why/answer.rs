@@ -110,10 +110,11 @@ pub enum Cause {
     PositionLost,
     Mirror,
     Bucket,
+    Moves,
 }
 
 impl Cause {
-    pub const ALL: [Self; 24] = [
+    pub const ALL: [Self; 25] = [
         Self::NobodyConsumes,
         Self::TooSlow,
         Self::PollInterval,
@@ -138,6 +139,7 @@ impl Cause {
         Self::PositionLost,
         Self::Mirror,
         Self::Bucket,
+        Self::Moves,
     ];
 
     /// For programs.
@@ -176,6 +178,7 @@ impl Cause {
             Self::PositionLost => ("position_lost", "Position lost"),
             Self::Mirror => ("mirror", "Held up by a mirror"),
             Self::Bucket => ("bucket", "The bucket fails"),
+            Self::Moves => ("moves", "Copying of replicas held up"),
         }
     }
 }

@@ -10,6 +10,7 @@ mod disks;
 mod impairments;
 mod members;
 mod mirrors;
+mod moves;
 mod position;
 mod progress;
 mod queues;
@@ -50,6 +51,7 @@ pub(super) fn diagnose(evidence: &Evidence) -> Answer {
         (None, None) => (Verdict::NothingWrong, all_is_well(evidence)),
     };
     mirrors::mention(evidence, &mut finding);
+    moves::mention(evidence, &mut finding);
     let mut also: Vec<Finding> = findings.collect();
     for finding in also.iter_mut().chain([&mut finding]) {
         finding.evidence.sort_by_key(|fact| fact.at_ms.unwrap_or(i64::MAX));
@@ -77,7 +79,8 @@ fn problems(evidence: &Evidence) -> Vec<Finding> {
     ];
     let mut found: Vec<Finding> = in_cluster.iter().filter_map(|rule| rule(evidence)).collect();
     let of_clients = [clients::refused, clients::throttled].map(|rule| rule(evidence));
-    let of_servers = [replicas::degraded, coordinators::troubled].map(|rule| rule(evidence));
+    let of_servers =
+        [moves::throttled, replicas::degraded, coordinators::troubled].map(|rule| rule(evidence));
     let (of_clients, mut of_servers) =
         (of_clients.into_iter().flatten(), Vec::from_iter(of_servers.into_iter().flatten()));
     if evidence.subject == Subject::Cluster {
@@ -115,6 +118,7 @@ fn problems(evidence: &Evidence) -> Vec<Finding> {
     let warnings = [
         bucket::failing,
         disks::filling,
+        moves::stuck,
         clients::storm,
         clients::stranded,
         clients::certificate,

@@ -36,6 +36,7 @@ pub(super) struct Evidence {
     /// From the broker with the longest uptime, the oldest first.
     pub events: Vec<ClusterEvent>,
     pub mirrors: Vec<LinkStatus>,
+    pub moves: ottla_moves::requests::MoveReply,
     pub bucket: crate::bucket::BucketStatus,
     /// Those that are silent or stalled.
     pub coordinators: Vec<CoordinatorReport>,

@@ -19,7 +19,7 @@ use super::evidence::{BrokerEvidence, Evidence, PartitionEvidence, TransactionEv
 use super::{CONSOLE_CLIENT_ID, Subject, WhyOptions, group_kinds, samples, words};
 use crate::history::{self, within};
 use crate::lag::{Lags, Offsets, committed_offsets, start_offsets};
-use crate::{mirror, record_offsets};
+use crate::{mirror, moves, record_offsets};
 use ottla_client::admin::{
     Admin, ConfigResource, GroupDescription, GroupMember, TransactionFilter,
 };
@@ -104,6 +104,9 @@ impl Gathering<'_> {
         self.read_dirs().await;
         self.read_transactions().await;
         self.read_mirrors().await;
+        if matches!(subject, Subject::Cluster | Subject::Topic(_)) {
+            self.read_moves().await;
+        }
         if subject == Subject::Cluster {
             self.read_coordinators().await;
         }
@@ -439,6 +442,20 @@ impl Gathering<'_> {
                 Err(error) => {
                     self.evidence.blind_spots.push(format!("Mirrors were not checked ({error})."));
                 }
+            }
+        }
+    }
+
+    async fn read_moves(&mut self) {
+        let mut histories = self.evidence.brokers.values().filter_map(|it| it.history.as_ref());
+        if !histories.any(|history| history.is_privileged) {
+            return;
+        }
+        match moves::status(self.admin, self.time_limit).await {
+            Ok(reply) => self.evidence.moves = reply.unwrap_or_default(),
+            Err(error) => {
+                let text = format!("Moves of replicas and throttles were not checked ({error}).");
+                self.evidence.blind_spots.push(text);
             }
         }
     }

@@ -3,6 +3,7 @@
 mod balance;
 mod drain;
 mod health;
+mod moves;
 mod status;
 
 use clap::Subcommand;
@@ -29,11 +30,15 @@ pub(crate) enum ClusterCommand {
     Drain {
         /// The broker's ID.
         broker: i32,
-        /// Return as soon as the reassignment has started.
+        /// Return as soon as the drain has started. The controller continues it.
         #[arg(long)]
         no_wait: bool,
+        /// Limit the bytes per second that each broker sends, and fetches, for the moves, in place
+        /// of cluster.moves.bytes.per.second.
+        #[arg(long, value_name = "RATE", value_parser = moves::rate)]
+        throttle: Option<u64>,
     },
-    /// Allow new replicas on a drained broker again.
+    /// Cancel a broker's drain, and allow new replicas on it again.
     Undrain {
         /// The broker's ID.
         broker: i32,
@@ -43,6 +48,8 @@ pub(crate) enum ClusterCommand {
         /// The broker's ID.
         broker: i32,
     },
+    /// Show the progress of drains and balancing, or cancel them.
+    Moves(moves::MovesArguments),
     /// Print the size of each replica on disk.
     LogDirs {
         /// Only these topics; all by default.
@@ -59,11 +66,14 @@ pub(crate) async fn run(context: &Context, command: ClusterCommand) -> anyhow::R
         ClusterCommand::Status => status::print(context.output, &admin().await?).await,
         ClusterCommand::Health(arguments) => health::run(context, &arguments).await,
         ClusterCommand::Balance(arguments) => balance::run(context, &arguments).await,
-        ClusterCommand::Drain { broker, no_wait } => {
-            drain::drain(context, BrokerId(broker), !no_wait).await
+        ClusterCommand::Drain { broker, no_wait, throttle } => {
+            drain::drain(context, BrokerId(broker), throttle, !no_wait).await
         }
         ClusterCommand::Undrain { broker } => drain::undrain(context, BrokerId(broker)).await,
         ClusterCommand::Remove { broker } => drain::remove(context, BrokerId(broker)).await,
+        ClusterCommand::Moves(arguments) => {
+            moves::run(context.output, &admin().await?, &arguments).await
+        }
         ClusterCommand::Describe => describe(context.output, &admin().await?).await,
         ClusterCommand::LogDirs { topics } => {
             log_dirs(context.output, &admin().await?, &topics).await
@@ -109,8 +119,9 @@ async fn log_dirs(output: Output, admin: &Admin, topics: &[String]) -> anyhow::R
     let names: Vec<&str> = topics.iter().map(String::as_str).collect();
     let wanted = (!names.is_empty()).then_some(names.as_slice());
     let mut rows: Vec<[Value; 5]> = Vec::new();
-    for broker in &admin.cluster().all_brokers().await? {
-        for dir in admin.describe_log_dirs(*broker, wanted).await? {
+    let described = admin.cluster().ask_all(|broker| admin.describe_log_dirs(broker, wanted));
+    for (broker, dirs) in described.await? {
+        for dir in dirs {
             for topic in &dir.topics {
                 for partition in &topic.partitions {
                     let size = partition.partition_size;

@@ -9,6 +9,10 @@ config_keys! {
 
     String "acks.all.durability" = "disk", OneOf(&["disk", "page-cache"]), ClusterWide, Works:
         "When acks=all is answered: disk, on every in-sync replica, or page-cache, as Kafka does.";
+    Long "cluster.moves.bytes.per.second" = "50000000", AtLeast(1), ClusterWide, Works:
+        "The most that each broker sends, and fetches, to drain or balance brokers.";
+    Int "cluster.moves.disk.max.percent" = "80", Between(1, 95), ClusterWide, Works:
+        "Draining and balancing fill no disk beyond this.";
     List "coordinator.connect" = "127.0.0.1:2181", NonEmpty, ReadOnly, Works:
         "Addresses of the coordinators, host:port each.";
     Int "coordinator.connection.timeout.ms" = "5000", AtLeast(1), ReadOnly, Works:

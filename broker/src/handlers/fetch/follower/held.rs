@@ -28,7 +28,7 @@ use crate::replication::partition::{
     Fetcher, Partition, PartitionRead, ReadPurpose, ReadRefused, ReadRequest, Reader,
 };
 use crate::replication::rules::pipeline::stream::Continuation;
-use crate::replication::throttle::Throttle;
+use crate::replication::throttle::{Bandwidth, CopiedRecords};
 
 pub(super) struct HeldFetch {
     context: Context,
@@ -62,8 +62,8 @@ impl HeldFetch {
         loop {
             let mut throttled = Vec::new();
             self.read_due(&mut throttled).await;
-            let paid_at = throttled.first().map(|_| Instant::now() + self.throttle().count(0));
-            throttled.into_iter().for_each(|key| self.session.put_back(key));
+            let paid_at = throttled.iter().map(|(_, wait)| Instant::now() + *wait).min();
+            throttled.into_iter().for_each(|(key, _)| self.session.put_back(key));
             let turn = self.turn();
             let is_enough = self.is_urgent || self.size as u64 >= self.limits.min_bytes;
             if is_enough || turn.is_surplus || turn.has_awaited_commit || Instant::now() >= deadline
@@ -81,7 +81,7 @@ impl HeldFetch {
     }
 
     /// Reads the partitions that are due, as far as there is room and their throttle allows.
-    async fn read_due(&mut self, throttled: &mut Vec<Key>) {
+    async fn read_due(&mut self, throttled: &mut Vec<(Key, Duration)>) {
         // Further fetches may arrive during a wait for the disk.
         while let Turn { is_surplus: false, room: Some(room), .. } = self.turn() {
             if self.size >= room.max(1) {
@@ -96,9 +96,12 @@ impl HeldFetch {
                     continue;
                 }
             };
-            let is_throttled = partition.is_throttled_for(self.session.follower());
-            if is_throttled && self.throttle().is_exceeded() {
-                throttled.push(key);
+            let follower = self.session.follower();
+            let replica = &partition.replica().throttles().as_leader;
+            let is_throttled = partition.is_throttled_for(follower);
+            let wait = is_throttled.then(|| self.bandwidth().wait(replica, follower));
+            if let Some(wait) = wait.filter(|wait| !wait.is_zero()) {
+                throttled.push((key, wait));
                 continue;
             }
             let read_began = Instant::now();
@@ -113,7 +116,12 @@ impl HeldFetch {
             if !read.records.is_empty() {
                 self.note_sent(key, position, &partition, &read, read_began);
                 if is_throttled {
-                    self.throttle().count(read.records.len() as u64);
+                    let copied = CopiedRecords {
+                        offsets: position.fetch_offset..read.next_offset,
+                        bytes: read.records.len() as u64,
+                        high_watermark: read.high_watermark,
+                    };
+                    self.bandwidth().charge(replica, follower, &copied);
                 }
                 if has_more {
                     // Waiting for `min_bytes` would only delay the rest.
@@ -180,7 +188,7 @@ impl HeldFetch {
         }
     }
 
-    fn throttle(&self) -> &Throttle {
+    fn bandwidth(&self) -> &Bandwidth {
         &self.context.parts.replicas.throttles().leader
     }
 

@@ -8,16 +8,20 @@ use anyhow::Context as _;
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use ottla_client::admin::Admin;
-use ottla_client::units;
+use ottla_common::cluster_tree::Goal;
 use ottla_common::quantities::{count_of, size_text};
-use ottla_operations::balance::{Balance, BrokerShare, Share, Transfer, elect_preferred};
-use ottla_operations::reassignment::{self, PROGRESS_PAUSE, Plan, throttles};
+use ottla_common::types::TopicPartition;
+use ottla_moves::requests::{BalanceSummary, BrokerShare, MoveRequest, NewReplicas, Share};
+use ottla_operations::moves::{self, progress_text};
+use ottla_operations::reassignment::{PROGRESS_PAUSE, Placed, Plan};
+use ottla_operations::{status, topics};
 use serde_json::{Value, json};
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
+use super::moves::{PlanWatch, rate, until_reverted};
 use crate::context::Context;
-use crate::output::{Interrupted, Output};
+use crate::output::{Interrupted, Output, printable};
 
 /// The time between two lines of progress, where no bar can be drawn.
 const LINE_PAUSE: Duration = Duration::from_secs(5);
@@ -29,7 +33,7 @@ pub(crate) struct BalanceArguments {
     #[arg(long)]
     execute: bool,
     /// With --execute: limit the bytes per second that each broker sends, and fetches, for the
-    /// moves, such as 50MB.
+    /// moves, in place of cluster.moves.bytes.per.second.
     #[arg(long, value_name = "RATE", requires = "execute", value_parser = rate)]
     throttle: Option<u64>,
     /// Write the moves to a file for "ottla topics reassign".
@@ -37,43 +41,97 @@ pub(crate) struct BalanceArguments {
     save: Option<PathBuf>,
 }
 
-fn rate(text: &str) -> Result<u64, String> {
-    match units::size_bytes(text)? {
-        0 => Err("at this rate the moves would never end".to_owned()),
-        rate => Ok(rate),
-    }
-}
-
 pub(crate) async fn run(context: &Context, arguments: &BalanceArguments) -> anyhow::Result<()> {
     let (output, admin) = (context.output, context.admin().await?);
-    let balance = Balance::read(&admin).await?;
-    let Balance { plan, elections, .. } = &balance;
+    if !arguments.execute {
+        let summary = moves::ask(&admin, MoveRequest::PlanBalance).await?.balance;
+        let summary = summary.context("the controller has returned no plan")?;
+        show(output, arguments, &summary)?;
+        if !summary.is_empty() {
+            output.done("Nothing was changed; --execute carries the plan out")?;
+        }
+        return Ok(());
+    }
+    // A file that cannot be written must fail the command before anything moves.
+    if let Some(file) = &arguments.save {
+        let opened = std::fs::File::options().create(true).append(true).open(file);
+        opened.with_context(|| format!("cannot write {}", file.display()))?;
+    }
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    tokio::select! {
+        ended = execute(output, &admin, arguments) => return ended,
+        _ = interrupt.recv() => {}
+    }
+    let cancel = async {
+        let before = moves::ask(&admin, MoveRequest::Status).await?;
+        moves::ask(&admin, MoveRequest::Cancel { goal: Some(Goal::Balance) }).await?;
+        until_reverted(&admin).await?;
+        let running = before.plan(Goal::Balance).filter(|report| report.plan.is_running());
+        let left = running.map_or(0, |report| report.left().partitions);
+        eprintln!("Cancelled the moves of {}", count_of(left, "partition"));
+        anyhow::Ok(())
+    };
+    tokio::select! {
+        cancelled = cancel => cancelled?,
+        _ = interrupt.recv() => {}
+    }
+    Err(Interrupted.into())
+}
+
+async fn execute(
+    output: Output,
+    admin: &Admin,
+    arguments: &BalanceArguments,
+) -> anyhow::Result<()> {
+    let request = MoveRequest::Balance { bytes_per_second: arguments.throttle };
+    let summary = moves::ask(admin, request).await?.balance;
+    match &summary {
+        Some(summary) => show(output, arguments, summary)?,
+        None if arguments.save.is_some() => {
+            anyhow::bail!("a balancing is in progress, so there is no new plan to save")
+        }
+        None => eprintln!("A balancing is in progress; waiting for it"),
+    }
+    if summary.is_some_and(|summary| summary.is_empty()) {
+        return Ok(());
+    }
+    follow(output, admin).await?;
+    output.done("Balanced the cluster")
+}
+
+/// Saves and prints a plan.
+fn show(
+    output: Output,
+    arguments: &BalanceArguments,
+    summary: &BalanceSummary,
+) -> anyhow::Result<()> {
+    let placed = |NewReplicas { topic, partition, replicas }: &NewReplicas| {
+        Placed::new(&TopicPartition::new(topic.as_str(), *partition), replicas)
+    };
+    let plan = Plan::new(summary.partitions.iter().map(placed).collect());
     if let Some(file) = &arguments.save {
         let written = std::fs::write(file, plan.json()? + "\n");
         written.with_context(|| format!("cannot write {}", file.display()))?;
     }
-    print(output, &balance)?;
-    if plan.partitions.is_empty() && elections.is_empty() {
-        return output.done("The cluster is balanced: nothing to move");
+    print(output, summary, &plan)?;
+    if let Some(figures) = &summary.lack_of_room {
+        eprintln!("Warning: some brokers lack the room for their share. {}", printable(figures));
     }
-    output.done(format_args!(
-        "Plan: move {} ({}), change {}",
-        count_of(balance.moves, "replica"),
-        size_text(balance.moved_bytes as f64),
-        count_of(elections.len(), "leader"),
-    ))?;
-    if !arguments.execute {
-        return output.done("Nothing was changed; --execute carries the plan out");
+    match (summary.is_empty(), &summary.lack_of_room) {
+        (true, None) => output.done("The cluster is balanced: nothing to move"),
+        (true, Some(_)) => {
+            output.done("The cluster is as balanced as its disks allow: nothing to move")
+        }
+        (false, _) => output.done(format_args!(
+            "Plan: move {} ({}), change {}",
+            count_of(summary.moves, "replica"),
+            size_text(summary.moved_bytes as f64),
+            count_of(summary.leader_changes, "leader"),
+        )),
     }
-    if !plan.partitions.is_empty() {
-        reassign(output, &admin, plan, arguments.throttle).await?;
-    }
-    output.done("Electing the preferred leaders")?;
-    elect_preferred(&admin).await?;
-    output.done("Balanced the cluster")
 }
 
-fn print(output: Output, balance: &Balance) -> anyhow::Result<()> {
+fn print(output: Output, balance: &BalanceSummary, plan: &Plan) -> anyhow::Result<()> {
     if output.json {
         let share = |share: &Share| {
             let Share { replicas, leaders, bytes } = share;
@@ -86,8 +144,8 @@ fn print(output: Output, balance: &Balance) -> anyhow::Result<()> {
             "brokers": brokers.collect::<Vec<_>>(),
             "moves": balance.moves,
             "moved_bytes": balance.moved_bytes,
-            "leader_changes": balance.elections.len(),
-            "plan": balance.plan,
+            "leader_changes": balance.leader_changes,
+            "plan": plan,
         }));
     }
     let rows = balance.brokers.iter().map(|(id, BrokerShare { rack, before, after })| {
@@ -106,79 +164,48 @@ fn print(output: Output, balance: &Balance) -> anyhow::Result<()> {
     output.rows(["broker", "rack", "replicas", "leaders", "size"], rows)
 }
 
-/// Makes the moves. It leaves no throttle behind, unless something still moves.
-async fn reassign(
-    output: Output,
-    admin: &Admin,
-    plan: &Plan,
-    throttle: Option<u64>,
-) -> anyhow::Result<()> {
-    let mut interrupt = signal(SignalKind::interrupt())?;
-    let present = reassignment::present(admin, plan).await?;
-    let moves = async {
-        if let Some(bytes_per_second) = throttle {
-            throttles::set(admin, plan, &present, bytes_per_second).await?;
-        }
-        reassignment::start(admin, plan).await?;
-        follow(output, admin, plan, &present).await
-    };
-    let ended = tokio::select! {
-        ended = moves => ended,
-        _ = interrupt.recv() => Err(Interrupted.into()),
-    };
-    let clean_up = async {
-        if ended.as_ref().is_err_and(anyhow::Error::is::<Interrupted>) {
-            let cancelled = reassignment::cancel(admin, plan).await?;
-            eprintln!("Cancelled the moves of {}", count_of(cancelled.len(), "partition"));
-        }
-        if throttle.is_some() && throttles::clear_if_idle(admin, plan).await?.is_none() {
-            eprintln!(
-                "Warning: the throttle stays, since partitions are still moving; \"ottla topics \
-                 reassign --verify\" removes it"
-            );
-        }
-        anyhow::Ok(())
-    };
-    tokio::select! {
-        cleaned = clean_up => cleaned?,
-        _ = interrupt.recv() => return Err(Interrupted.into()),
-    }
-    ended
-}
-
-/// Waits for a plan that has started, and shows its bytes and the time left. `present` is the
-/// assignment from before.
-async fn follow(output: Output, admin: &Admin, plan: &Plan, present: &Plan) -> anyhow::Result<()> {
-    let mut transfer = Transfer::new(admin, plan, present).await;
+/// Waits for the plan, and shows its bytes and the time left.
+async fn follow(output: Output, admin: &Admin) -> anyhow::Result<()> {
     let has_bar = !output.json && std::io::stderr().is_terminal();
-    let bar =
-        if has_bar { ProgressBar::new(transfer.total_bytes()) } else { ProgressBar::hidden() };
+    let bar = if has_bar { ProgressBar::new(0) } else { ProgressBar::hidden() };
     bar.set_style(ProgressStyle::with_template("{bar:20} {msg}")?);
-    let (began, mut printed) = (Instant::now(), None::<Instant>);
-    loop {
-        let (counts, copied) = transfer.read(admin).await?;
-        let text = format!(
-            "{} of {}, {} of {}{}",
-            size_text(copied as f64),
-            size_text(transfer.total_bytes() as f64),
-            counts.done,
-            count_of(plan.partitions.len(), "partition"),
-            time_left(began.elapsed(), copied, transfer.total_bytes()).unwrap_or_default(),
-        );
-        if counts.moving == 0 {
-            bar.finish_and_clear();
-            let others = count_of(counts.elsewhere, "partition");
-            anyhow::ensure!(counts.elsewhere == 0, "another reassignment has moved {others}");
-            return output.done(format_args!("Moved {text}"));
+    let mut watch = PlanWatch::new(admin, Goal::Balance);
+    let (mut first, mut printed) = (None, None::<Instant>);
+    let mut report = watch.next().await?;
+    while report.plan.is_running() && report.left().partitions > 0 {
+        if let Some(done) = moves::done(&report) {
+            let (total, copied) =
+                (report.plan.total.bytes.unsigned_abs(), done.bytes.unsigned_abs());
+            // The plan may be older than this command.
+            let (began, before) = *first.get_or_insert((Instant::now(), copied));
+            let [since, rest] = [copied, total].map(|bytes| bytes.saturating_sub(before));
+            let text = progress_text(&report)
+                + &time_left(began.elapsed(), since, rest).unwrap_or_default();
+            if !has_bar && printed.is_none_or(|at| at.elapsed() >= LINE_PAUSE) {
+                eprintln!("Moving: {text}");
+                printed = Some(Instant::now());
+            }
+            bar.set_length(total);
+            bar.set_position(copied);
+            bar.set_message(text);
         }
-        if !has_bar && printed.is_none_or(|at| at.elapsed() >= LINE_PAUSE) {
-            eprintln!("Moving: {text}");
-            printed = Some(Instant::now());
-        }
-        bar.set_position(copied);
-        bar.set_message(text);
-        sleep(PROGRESS_PAUSE).await;
+        watch.news(&report).iter().for_each(|line| bar.suspend(|| eprintln!("{line}")));
+        report = watch.next().await?;
     }
+    bar.finish_and_clear();
+    if report.plan.total.partitions > 0 {
+        output.done(format_args!("Moved {}", progress_text(&report)))?;
+    }
+    output.done("Electing the preferred leaders")?;
+    while report.plan.is_running() {
+        report = watch.next().await?;
+    }
+    let (_, health) = status::survey(&topics::describe(admin, &[]).await?);
+    if health.not_preferred > 0 {
+        let partitions = count_of(health.not_preferred, "partition");
+        eprintln!("Warning: the preferred leader cannot lead {partitions} yet; see \"ottla why\"");
+    }
+    Ok(())
 }
 
 /// `, about 3 min left`, at the average rate so far.

@@ -3,27 +3,34 @@
 use anyhow::ensure;
 use ottla_cli_records::waiting::announced;
 use ottla_client::admin::Admin;
+use ottla_common::cluster_tree::Goal;
 use ottla_common::coordination::client::Client;
 use ottla_common::quantities::count_of;
 use ottla_common::types::BrokerId;
-use ottla_operations::drain;
-use ottla_operations::reassignment::PROGRESS_PAUSE;
+use ottla_moves::requests::MoveRequest;
+use ottla_operations::{drain, moves};
 use serde_json::json;
 
+use super::moves::{PlanWatch, until_reverted};
 use crate::commands::coordinator;
 use crate::context::Context;
 use crate::output::Output;
 
 /// Moves all replicas off a broker, and keeps new ones away.
-pub(crate) async fn drain(context: &Context, broker: BrokerId, waits: bool) -> anyhow::Result<()> {
+pub(crate) async fn drain(
+    context: &Context,
+    broker: BrokerId,
+    throttle: Option<u64>,
+    waits: bool,
+) -> anyhow::Result<()> {
     let admin = context.admin().await?;
     ensure_known(context, &admin, broker).await?;
-    move_replicas(context.output, &admin, broker, waits).await
+    move_replicas(context.output, &admin, broker, throttle, waits).await
 }
 
-/// Fails for an unknown broker: one that is not running and has neither replicas nor configs.
+/// Fails for an unknown broker: one that is not registered and has neither replicas nor configs.
 async fn ensure_known(context: &Context, admin: &Admin, broker: BrokerId) -> anyhow::Result<()> {
-    if drain::is_up(admin, broker).await? || drain::has_replicas(admin, broker).await? {
+    if drain::is_registered(admin, broker).await? || drain::has_replicas(admin, broker).await? {
         return Ok(());
     }
     let client = connect(context, admin).await?;
@@ -40,10 +47,13 @@ async fn move_replicas(
     output: Output,
     admin: &Admin,
     broker: BrokerId,
+    bytes_per_second: Option<u64>,
     waits: bool,
 ) -> anyhow::Result<()> {
-    let held = drain::begin(admin, broker).await?;
-    if held > 0 {
+    let reply = moves::ask(admin, MoveRequest::Drain { broker, bytes_per_second }).await?;
+    if let Some(report) = reply.plan(Goal::Drain(broker)).filter(|report| report.plan.is_running())
+    {
+        let held = report.left().partitions;
         output.done(format_args!("Moving {} off broker {broker}", count_of(held, "replica")))?;
         let subject = || format!("the replicas to leave broker {broker}");
         return if waits { announced(subject, wait(output, admin, broker)).await } else { Ok(()) };
@@ -55,14 +65,17 @@ async fn move_replicas(
 pub(crate) async fn undrain(context: &Context, broker: BrokerId) -> anyhow::Result<()> {
     let admin = context.admin().await?;
     ensure_known(context, &admin, broker).await?;
-    drain::undo(&admin, broker).await?;
+    let reply = drain::undo(&admin, broker).await?;
+    if reply.plan(Goal::Drain(broker)).is_some_and(|report| report.moving > 0) {
+        until_reverted(&admin).await?;
+    }
     context.output.done(format_args!("Broker {broker} accepts new replicas again"))
 }
 
 /// Drains a broker and, once it is stopped, removes its registration and its configs.
 pub(crate) async fn remove(context: &Context, broker: BrokerId) -> anyhow::Result<()> {
     let admin = context.admin().await?;
-    move_replicas(context.output, &admin, broker, true).await?;
+    move_replicas(context.output, &admin, broker, None, true).await?;
     let print_state = |state: &str, message: String| match context.output.json {
         true => context.output.value(&json!({ "broker": broker.0, "state": state })),
         false => context.output.line(message),
@@ -84,18 +97,18 @@ async fn connect(context: &Context, admin: &Admin) -> anyhow::Result<Client> {
     announced(subject, coordinator::connect(context)).await
 }
 
-/// Waits until a broker has no replicas, whichever command started to move them.
 async fn wait(output: Output, admin: &Admin, broker: BrokerId) -> anyhow::Result<()> {
-    let mut printed = None;
+    let (mut watch, mut printed) = (PlanWatch::new(admin, Goal::Drain(broker)), None);
     loop {
-        let held = drain::replicas_left(admin, broker).await?;
-        if held == 0 {
+        let report = watch.next().await?;
+        if !report.plan.is_running() {
             return output.done(format_args!("Broker {broker} is drained"));
         }
-        if printed != Some(held) {
+        let held = report.progress.as_ref().map(|progress| progress.left.partitions);
+        if let Some(held) = held.filter(|held| *held > 0 && printed != Some(*held)) {
             output.done(format_args!("{} left on broker {broker}", count_of(held, "replica")))?;
             printed = Some(held);
         }
-        tokio::time::sleep(PROGRESS_PAUSE).await;
+        watch.news(&report).iter().for_each(|line| eprintln!("{line}"));
     }
 }

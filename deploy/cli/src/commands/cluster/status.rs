@@ -7,14 +7,23 @@ use ottla_common::quantities::size_text;
 use ottla_operations::status::{BrokerStatus, ClusterStatus};
 use serde_json::{Value, json};
 
+use super::moves;
 use crate::output::Output;
 
 /// How many under-replicated and offline partitions are named one by one.
 const NAMED_MAX: usize = 20;
 
 pub(crate) async fn print(output: Output, admin: &Admin) -> anyhow::Result<()> {
-    let ClusterStatus { cluster_id, metadata_age, brokers, topics, health, moving, warnings } =
-        ClusterStatus::read(admin).await?;
+    let ClusterStatus {
+        cluster_id,
+        metadata_age,
+        brokers,
+        topics,
+        health,
+        moving,
+        moves,
+        warnings,
+    } = ClusterStatus::read(admin).await?;
     for warning in warnings {
         eprintln!("Warning: {warning}");
     }
@@ -27,6 +36,10 @@ pub(crate) async fn print(output: Output, admin: &Admin) -> anyhow::Result<()> {
             let pairs = head.iter().map(|name| (*name).to_owned()).zip(row);
             Value::Object(pairs.collect())
         };
+        let plans = moves.as_ref().map(|reply| {
+            let running = reply.plans.iter().filter(|report| report.plan.is_running());
+            running.map(|report| moves::plan_json(reply, report)).collect::<Vec<_>>()
+        });
         return output.value(&json!({
             "cluster_id": cluster_id,
             "metadata_age_seconds": metadata_age.map(|age| age.as_secs()),
@@ -38,6 +51,7 @@ pub(crate) async fn print(output: Output, admin: &Admin) -> anyhow::Result<()> {
             "offline": health.offline,
             "not_preferred": health.not_preferred,
             "moving": moving.iter().map(ToString::to_string).collect::<Vec<_>>(),
+            "plans": plans,
         }));
     }
     output.line(format_args!("cluster {cluster_id}"))?;
@@ -60,6 +74,9 @@ pub(crate) async fn print(output: Output, admin: &Admin) -> anyhow::Result<()> {
         moving.len(),
         health.not_preferred
     ))?;
+    if let Some(reply) = &moves {
+        moves::print(output, reply, &|report| report.plan.is_running())?;
+    }
     for (what, names) in
         [("offline", &health.offline), ("under-replicated", &health.under_replicated)]
     {

@@ -102,7 +102,12 @@ async fn execute(
     if let Some(bytes_per_second) = arguments.throttle {
         throttles::set(admin, plan, &present, bytes_per_second).await?;
     }
-    start(admin, plan).await?;
+    if let Err(error) = start(admin, plan).await {
+        if arguments.throttle.is_some() && !error.is_ambiguous() {
+            clear_throttles(output, admin, arguments, plan).await?;
+        }
+        return Err(error.into());
+    }
     let mut moves = plan.wanted_dirs();
     for begun in log_dirs::begin_all(admin, &moves, log_dirs::TIMEOUT).await? {
         moves.remove(&begun);

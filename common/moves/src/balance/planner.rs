@@ -9,9 +9,12 @@
 //!    replicas for the moves of step 2 costs nothing, so that comes first. After a broker
 //!    has joined, exchanges add at most a tenth to the moves that it needs.
 //! 4. Preferred leaders even out. That only changes the order of replicas, and copies nothing.
+//!
+//! A broker gets only what its disks have room for. Only a replica that must leave its broker is
+//! placed in any case.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::layout::{Entry, Layout, Tally};
 
@@ -22,14 +25,31 @@ const BYTES_GAP_MIN: i64 = 1 << 20;
 
 /// A broker that may have replicas.
 #[derive(Clone, Debug)]
-pub(super) struct Target {
+pub struct Target {
     pub id: i32,
     /// A broker without a rack counts as a rack by itself.
     pub rack: Option<String>,
+    /// The bytes that each of its disks can take.
+    pub rooms: Vec<i64>,
+}
+
+impl Target {
+    /// A broker whose disks are not known.
+    pub fn unlimited(id: i32, rack: Option<String>) -> Self {
+        Self { id, rack, rooms: vec![i64::MAX] }
+    }
+}
+
+#[derive(Debug)]
+pub struct Balanced {
+    /// Of each partition.
+    pub replicas: Vec<Vec<i32>>,
+    /// The targets that would have got more replicas if they had room.
+    pub full: BTreeSet<i32>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct SizedPartition {
+pub struct SizedPartition {
     /// Any number that only the partitions of one topic share. Small numbers save memory.
     pub topic: usize,
     /// The size of one replica.
@@ -40,13 +60,15 @@ pub(super) struct SizedPartition {
 
 /// The replicas of each partition in a balanced cluster. No partition may have more replicas than
 /// there are targets.
-pub(super) fn balanced(targets: &[Target], partitions: &[SizedPartition]) -> Vec<Vec<i32>> {
+pub fn balanced(targets: &[Target], partitions: &[SizedPartition]) -> Balanced {
     let (ids, mut layout) = layout_of(targets, partitions);
     let has_new_broker = layout.held[..layout.targets].iter().any(Vec::is_empty);
+    let mut full = BTreeSet::new();
     for index in 0..partitions.len() {
-        resettle(&mut layout, index);
+        resettle(&mut layout, index, &mut full);
     }
-    even_out(&mut layout, |layout| &layout.replicas, pass_replica);
+    let closed = even_out(&mut layout, |layout| &layout.replicas, pass_replica);
+    full.extend(closed.into_iter().map(|(_, to)| to));
     let needed = layout.copies;
     for copies_max in [needed, if has_new_broker { needed + needed / 10 } else { i64::MAX }] {
         while exchange_round(&mut layout, copies_max) {}
@@ -56,7 +78,8 @@ pub(super) fn balanced(targets: &[Target], partitions: &[SizedPartition]) -> Vec
     }
     even_out(&mut layout, |layout| &layout.leaders, pass_leadership);
     let ids_of = |entry: &Entry| entry.replicas.iter().map(|&broker| ids[broker]).collect();
-    layout.entries.iter().map(ids_of).collect()
+    let full = full.into_iter().map(|broker| ids[broker]).collect();
+    Balanced { replicas: layout.entries.iter().map(ids_of).collect(), full }
 }
 
 /// Numbers the brokers, the targets first. Returns their IDs in that order.
@@ -80,51 +103,76 @@ fn layout_of(targets: &[Target], partitions: &[SizedPartition]) -> (Vec<i32>, La
         targets.iter().position(|other| other.rack.as_ref() == Some(name))
     };
     let racks = (0..ids.len()).map(|broker| rack(broker).unwrap_or(broker)).collect();
-    (ids, Layout::new(racks, targets.len(), entries))
+    let rooms = targets.iter().map(|target| target.rooms.clone()).collect();
+    (ids, Layout::new(racks, rooms, entries))
 }
 
 /// The broker for a replica in place of `leaving`: in an unused rack if possible, and there the one
-/// with the fewest replicas.
-fn best_home(layout: &Layout, replicas: &[usize], leaving: usize) -> Option<usize> {
+/// with room and the fewest replicas.
+fn best_home(layout: &Layout, index: usize, leaving: usize) -> Option<usize> {
+    let replicas = &layout.entries[index].replicas;
     (0..layout.targets).filter(|broker| !replicas.contains(broker)).min_by_key(|&broker| {
         let load = (layout.replicas.by_broker[broker], layout.bytes[broker]);
-        (layout.shares_rack(replicas, leaving, broker), load)
+        (layout.shares_rack(replicas, leaving, broker), !layout.fits(index, broker), load)
     })
 }
 
 /// Step 1, for one partition.
-fn resettle(layout: &mut Layout, index: usize) {
+fn resettle(layout: &mut Layout, index: usize, full: &mut BTreeSet<usize>) {
     let mut brokers = layout.entries[index].replicas.clone();
     brokers.sort_by_key(|&from| (from < layout.targets, Reverse(layout.replicas.by_broker[from])));
     for from in brokers {
         let replicas = &layout.entries[index].replicas;
         let must_leave = from >= layout.targets;
         if (must_leave || layout.shares_rack(replicas, from, from))
-            && let Some(to) = best_home(layout, replicas, from)
+            && let Some(to) = best_home(layout, index, from)
             && (must_leave || !layout.shares_rack(replicas, from, to))
         {
-            layout.shift(index, from, to);
+            if must_leave || layout.fits(index, to) {
+                layout.shift(index, from, to);
+            } else {
+                full.insert(to);
+            }
         }
     }
 }
 
-/// Steps 2 and 4. `pass` hands one unit from a broker to another, and says whether it could. Each
-/// chain lowers the sum of the squared counts, so this ends.
+/// An entry, and other replicas for it.
+type Change = (usize, Vec<usize>);
+
+/// Steps 2 and 4. `pass` finds the change that hands one unit from a broker to another. Returns the
+/// givers and receivers between which it found none.
+///
+/// Each chain lowers the sum of the squared counts or closes such a pair, so this ends.
 fn even_out(
     layout: &mut Layout,
     tally: fn(&Layout) -> &Tally,
-    pass: fn(&mut Layout, usize, usize) -> bool,
-) {
-    while let Some(chain) = shortest_chain(tally(layout), &layout.bytes[..layout.targets]) {
-        if !chain.windows(2).all(|hop| pass(layout, hop[1], hop[0])) {
-            return;
+    pass: fn(&mut Layout, usize, usize) -> Option<Change>,
+) -> BTreeSet<(usize, usize)> {
+    let mut closed = BTreeSet::new();
+    while let Some(chain) = shortest_chain(tally(layout), &layout.bytes[..layout.targets], &closed)
+    {
+        let mut undo: Vec<Change> = Vec::new();
+        for hop in chain.windows(2) {
+            let Some((index, replicas)) = pass(layout, hop[1], hop[0]) else {
+                closed.insert((hop[1], hop[0]));
+                undo.into_iter().rev().for_each(|(index, replicas)| layout.set(index, replicas));
+                break;
+            };
+            undo.push((index, layout.entries[index].replicas.clone()));
+            layout.set(index, replicas);
         }
     }
+    closed
 }
 
 /// The shortest chain of brokers along which one with the most can pass a unit to one with at least
 /// two fewer. The receiver comes first. `bytes` breaks ties, and has an element for each target.
-fn shortest_chain(tally: &Tally, bytes: &[i64]) -> Option<Vec<usize>> {
+fn shortest_chain(
+    tally: &Tally,
+    bytes: &[i64],
+    closed: &BTreeSet<(usize, usize)>,
+) -> Option<Vec<usize>> {
     let load = |broker: usize| (tally.by_broker[broker], bytes[broker]);
     let mut givers: Vec<usize> = (0..bytes.len()).collect();
     givers.sort_by_key(|&broker| Reverse(load(broker)));
@@ -139,7 +187,10 @@ fn shortest_chain(tally: &Tally, bytes: &[i64]) -> Option<Vec<usize>> {
             let mut next = Vec::new();
             for from in level {
                 for (to, previous) in reached_from.iter_mut().enumerate() {
-                    if previous.is_none() && tally.movable[from][to] > 0 {
+                    if previous.is_none()
+                        && tally.movable[from][to] > 0
+                        && !closed.contains(&(from, to))
+                    {
                         *previous = Some(from);
                         next.push(to);
                     }
@@ -167,21 +218,23 @@ fn sample(layout: &mut Layout, broker: usize, fits: &dyn Fn(&Layout, usize) -> b
 }
 
 /// Moves the replica that costs least, evens out its topic most, and has the best size.
-fn pass_replica(layout: &mut Layout, from: usize, to: usize) -> bool {
+fn pass_replica(layout: &mut Layout, from: usize, to: usize) -> Option<Change> {
     let counts = &layout.replicas.by_broker;
     let ideal_bytes = (layout.bytes[from] - layout.bytes[to]) / (counts[from] - counts[to]).max(1);
-    let movable = sample(layout, from, &|layout, index| layout.can_move(index, from, to));
+    let movable = sample(layout, from, &|layout, index| {
+        layout.can_move(index, from, to) && layout.fits(index, to)
+    });
     let best = movable.into_iter().min_by_key(|&index| {
         let entry = &layout.entries[index];
         let surplus = layout.replicas.surplus(entry.topic, from, to);
         (entry.cost(from, to), Reverse(surplus), (entry.bytes - ideal_bytes).abs())
     });
-    best.map(|index| layout.shift(index, from, to)).is_some()
+    best.map(|index| (index, layout.shifted(index, from, to)))
 }
 
 /// Gives a partition another preferred leader: its old one if possible, and else where that evens
 /// out the leaders of a topic most.
-fn pass_leadership(layout: &mut Layout, from: usize, to: usize) -> bool {
+fn pass_leadership(layout: &mut Layout, from: usize, to: usize) -> Option<Change> {
     let led = sample(layout, from, &|layout, index| {
         let replicas = &layout.entries[index].replicas;
         replicas[0] == from && replicas.contains(&to)
@@ -190,11 +243,10 @@ fn pass_leadership(layout: &mut Layout, from: usize, to: usize) -> bool {
         let Entry { topic, before, replicas, .. } = &layout.entries[index];
         (before[0] == to, layout.leaders.surplus(*topic, from, to), before != replicas)
     });
-    let Some(index) = best else { return false };
+    let index = best?;
     let mut replicas = layout.entries[index].replicas.clone();
     replicas.sort_by_key(|&broker| broker != to);
-    layout.set(index, replicas);
-    true
+    Some((index, replicas))
 }
 
 /// The replicas that stay in their old places, and the new ones in the places that became free.
@@ -234,7 +286,9 @@ struct Offer {
 }
 
 fn offers(layout: &Layout, from: usize, to: usize) -> Vec<Offer> {
-    let movable = layout.held[from].iter().filter(|&&index| layout.can_move(index, from, to));
+    let movable = layout.held[from]
+        .iter()
+        .filter(|&&index| layout.can_move(index, from, to) && layout.fits(index, to));
     let offer = |&index: &usize| {
         let entry = &layout.entries[index];
         Offer { cost: entry.cost(from, to), bytes: entry.bytes, entry: Some(index) }

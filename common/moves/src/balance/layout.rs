@@ -2,6 +2,8 @@
 //!
 //! Brokers, racks and topics are numbered from 0 here.
 
+use crate::limits::REPLICA_OVERHEAD_BYTES;
+
 /// A partition, and where its replicas are.
 #[derive(Debug)]
 pub(super) struct Entry {
@@ -65,15 +67,25 @@ pub(super) struct Layout {
     pub copies: i64,
     /// The entries with a replica on each broker, in no order.
     pub held: Vec<Vec<usize>>,
+    /// By target: the room on each of its disks before the plan.
+    rooms: Vec<Vec<i64>>,
+    /// By broker: the space of its new replicas. Those that leave free nothing, since they may be
+    /// the last to move.
+    received: Vec<i64>,
+    /// By broker: the largest replica that it has received.
+    largest_received: Vec<i64>,
 }
 
 impl Layout {
-    pub(super) fn new(racks: Vec<usize>, targets: usize, entries: Vec<Entry>) -> Self {
+    pub(super) fn new(racks: Vec<usize>, rooms: Vec<Vec<i64>>, entries: Vec<Entry>) -> Self {
         let brokers = racks.len();
         let topics = entries.iter().map(|entry| entry.topic + 1).max().unwrap_or(0);
         let mut layout = Self {
             racks,
-            targets,
+            targets: rooms.len(),
+            rooms,
+            received: vec![0; brokers],
+            largest_received: vec![0; brokers],
             entries,
             replicas: Tally::new(brokers, topics),
             leaders: Tally::new(brokers, topics),
@@ -107,10 +119,26 @@ impl Layout {
             && (!self.shares_rack(replicas, from, to) || self.shares_rack(replicas, from, from))
     }
 
-    /// Moves a replica. The new one takes its place in the order.
-    pub(super) fn shift(&mut self, index: usize, from: usize, to: usize) {
+    /// Whether a target has room for a replica. Each of its disks but one may keep a rest that is
+    /// too small for a replica.
+    pub(super) fn fits(&self, index: usize, to: usize) -> bool {
+        let entry = &self.entries[index];
+        let bytes = entry.bytes + REPLICA_OVERHEAD_BYTES;
+        let largest = self.largest_received[to].max(bytes);
+        let usable = self.rooms[to].iter().filter(|room| **room >= largest);
+        let certain = usable.map(|room| room - largest).reduce(|sum, room| sum + room);
+        entry.before.contains(&to)
+            || certain.is_some_and(|room| self.received[to] + bytes - largest <= room)
+    }
+
+    /// The replicas after a move. The new one takes the place of the old one in the order.
+    pub(super) fn shifted(&self, index: usize, from: usize, to: usize) -> Vec<usize> {
         let moved = |&broker: &usize| if broker == from { to } else { broker };
-        self.set(index, self.entries[index].replicas.iter().map(moved).collect());
+        self.entries[index].replicas.iter().map(moved).collect()
+    }
+
+    pub(super) fn shift(&mut self, index: usize, from: usize, to: usize) {
+        self.set(index, self.shifted(index, from, to));
     }
 
     pub(super) fn set(&mut self, index: usize, replicas: Vec<usize>) {
@@ -134,7 +162,12 @@ impl Layout {
         for &from in replicas {
             self.replicas.add(topic, from, amount);
             self.bytes[from] += amount * bytes;
-            self.copies += amount * i64::from(!before.contains(&from));
+            if !before.contains(&from) {
+                let space = bytes + REPLICA_OVERHEAD_BYTES;
+                self.copies += amount;
+                self.received[from] += amount * space;
+                self.largest_received[from] = self.largest_received[from].max(space);
+            }
             for to in 0..self.targets {
                 if self.can_move(index, from, to) {
                     self.replicas.movable[from][to] += amount;

@@ -1,7 +1,5 @@
 //! The planner on seeded random clusters, and on a few chosen ones.
 
-use std::collections::BTreeSet;
-
 use fastrand::Rng;
 
 use super::*;
@@ -11,7 +9,8 @@ const MB: i64 = 1 << 20;
 
 /// Brokers 1, 2, …, each in the rack that a letter names; `-` is no rack.
 fn brokers(racks: &str) -> Vec<Target> {
-    let target = |(id, rack): (i32, char)| Target { id, rack: (rack != '-').then(|| rack.into()) };
+    let target =
+        |(id, rack): (i32, char)| Target::unlimited(id, (rack != '-').then(|| rack.into()));
     (1..).zip(racks.chars()).map(target).collect()
 }
 
@@ -44,7 +43,7 @@ fn random_topics(rng: &mut Rng, brokers: i32) -> Vec<SizedPartition> {
 
 fn balance(targets: &[Target], before: &[SizedPartition]) -> Vec<SizedPartition> {
     let moved = |(old, replicas): (&SizedPartition, _)| SizedPartition { replicas, ..old.clone() };
-    before.iter().zip(balanced(targets, before)).map(moved).collect()
+    before.iter().zip(balanced(targets, before).replicas).map(moved).collect()
 }
 
 fn copies(before: &[SizedPartition], after: &[SizedPartition]) -> usize {
@@ -174,4 +173,17 @@ fn leaders_even_out_without_copying() {
     assert_eq!(sums(&brokers("---"), &after, leaders), [2; 3]);
     assert_eq!(before.iter().zip(&after).filter(|(old, new)| old != new).count(), 4);
     assert_eq!(copies(&before, &after), 0);
+}
+
+#[test]
+fn a_broker_with_a_small_disk_gets_what_fits_and_the_others_even_out() {
+    let before = partitions(&[(10, &[1][..]); 12]);
+    let mut targets = brokers("---");
+    targets[1].rooms = vec![25 * MB];
+    assert_eq!(sums(&targets, &balance(&targets, &before), replicas), [5, 2, 5]);
+    assert_eq!(balanced(&targets, &before).full, [2].into());
+    targets[1].rooms = vec![9 * MB; 4];
+    assert_eq!(sums(&targets, &balance(&targets, &before), replicas), [6, 0, 6]);
+    targets[1].rooms = vec![41 * MB];
+    assert_eq!(balanced(&targets, &before).full, [].into());
 }

@@ -1,0 +1,213 @@
+//! Drains and balances brokers. Every broker has a mover, and only the controller's acts.
+//!
+//! Operators' `requests` store plans in the tree. While one runs, each round takes a `survey` of the
+//! cluster, lets `ottla_moves` decide, and has the `store` write the result. The moves are ordinary
+//! reassignments, which the controller's own loop completes. That loop never waits for the mover,
+//! whose surveys may wait for a dead broker.
+
+mod leftovers;
+mod requests;
+mod store;
+mod survey;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_common::clock::monotonic_ms;
+use ottla_common::cluster_tree::{Goal, MovePlans, PlanState, PlannedPartition};
+use ottla_common::coordination::client::Client;
+use ottla_common::shutdown::Shutdown;
+use ottla_common::tasks;
+use ottla_metadata::dynamic_config::DynamicConfig;
+use ottla_metadata::image::MetadataImage;
+use ottla_metadata::watcher::ImageHandle;
+use ottla_moves::requests::PlanProgress;
+use ottla_moves::round::{self, Round};
+use ottla_moves::stalls::Stalls;
+use ottla_moves::survey::Survey;
+use tokio::time::{Instant, sleep, timeout};
+use tracing::{debug, info, warn};
+
+use self::store::{PlanStore, plans_of};
+use self::survey::Surveyor;
+use crate::admin::partition_admin::{ElectionType, PerPartition};
+use crate::admin::{AdminError, ClusterAdmin};
+use crate::peers::{Peers, Purpose};
+
+/// The pause after a round is as long as the round, within these bounds.
+const PAUSE_MIN: Duration = Duration::from_millis(100);
+const PAUSE_MAX: Duration = Duration::from_secs(2);
+
+/// How long the next round waits for a change of the metadata.
+const ROUND_INTERVAL: Duration = Duration::from_secs(1);
+
+pub(crate) struct Mover {
+    store: PlanStore,
+    surveyor: Surveyor,
+    admin: Arc<ClusterAdmin>,
+    dynamic: DynamicConfig,
+    /// Held during a round, and during a request that changes the plans.
+    memory: tokio::sync::Mutex<Memory>,
+    /// From the last round.
+    progress: parking_lot::Mutex<BTreeMap<Goal, PlanProgress>>,
+}
+
+/// What one round leaves to the next.
+#[derive(Default)]
+struct Memory {
+    stalls: Stalls,
+    /// The start of the balancing whose partitions are in `balance`.
+    balance_of: Option<i64>,
+    balance: Vec<PlannedPartition>,
+    /// Whether the tree is known to have no pages of a balancing.
+    is_tree_clean: bool,
+}
+
+impl Mover {
+    /// `seen` is the newest image, which does not wait for this broker's disks.
+    pub(crate) fn new(
+        client: &Client,
+        seen: &ImageHandle,
+        dynamic: &DynamicConfig,
+        admin: &Arc<ClusterAdmin>,
+        peers: &Peers,
+    ) -> Arc<Self> {
+        let config = dynamic.started_with().clone();
+        Arc::new(Self {
+            store: PlanStore { client: client.clone(), seen: seen.clone(), config },
+            surveyor: Surveyor::new(peers.for_purpose(Purpose::Mover), admin, dynamic),
+            admin: admin.clone(),
+            dynamic: dynamic.clone(),
+            memory: tokio::sync::Mutex::default(),
+            progress: parking_lot::Mutex::default(),
+        })
+    }
+
+    pub(crate) fn newest_image(&self) -> Arc<MetadataImage> {
+        self.store.seen.load()
+    }
+
+    pub(crate) async fn run(self: Arc<Self>, shutdown: Shutdown) {
+        tokio::select! {
+            () = shutdown.stopped() => {}
+            () = self.keep_moving() => {}
+        }
+    }
+
+    async fn keep_moving(&self) {
+        loop {
+            let mut changed = self.store.seen.changed();
+            let began = Instant::now();
+            let is_idle = self.round().await.unwrap_or_else(|error| {
+                debug!(%error, "a round of moves has failed; retrying");
+                false
+            });
+            sleep(began.elapsed().clamp(PAUSE_MIN, PAUSE_MAX)).await;
+            let interval = if is_idle { Duration::MAX } else { ROUND_INTERVAL };
+            if let Ok(Err(_)) = timeout(interval, changed.changed()).await {
+                return;
+            }
+        }
+    }
+
+    /// Returns whether there is nothing to do until the metadata changes.
+    async fn round(&self) -> Result<bool, AdminError> {
+        let memory = &mut *self.memory.lock().await;
+        let Ok(image) = self.store.image_as_controller() else {
+            *memory = Memory::default();
+            self.progress.lock().clear();
+            return Ok(true);
+        };
+        let plans = self.with_balance(&image, memory).await?;
+        if plans_of(&image).is_idle() {
+            memory.stalls = Stalls::default();
+            return Ok(true);
+        }
+        let survey = self.surveyor.survey(&image).await?;
+        memory.stalls.observe(&survey, &plans.moves, monotonic_ms());
+        let round = tasks::block_in_place(|| {
+            round::decide(&survey, &plans, &memory.balance, &memory.stalls)
+        });
+        self.note_progress(&round);
+        let ops = self.store.reassignment_ops(&image, &round.reassignments)?;
+        self.store.write(&image, &round.plans, ops).await?;
+        log_moves(&survey, &round);
+        log_plans(&plans_of(&image), &round.plans);
+        if !round.elections.is_empty() {
+            let mut asked = PerPartition::new();
+            for name in round.elections {
+                asked.entry(name.topic).or_default().insert(name.partition, ());
+            }
+            // The next round repeats those that fail.
+            self.admin.elect_leaders(ElectionType::Preferred, asked).await;
+        }
+        Ok(false)
+    }
+
+    /// Reads the pages of a balancing that runs, or deletes those of one that has ended. Returns the
+    /// plans, without a balancing whose pages are lost.
+    async fn with_balance(
+        &self,
+        image: &MetadataImage,
+        memory: &mut Memory,
+    ) -> Result<Arc<MovePlans>, AdminError> {
+        let mut plans = plans_of(image);
+        let Some(plan) = plans.running_for(Goal::Balance) else {
+            if !memory.is_tree_clean {
+                (memory.balance_of, memory.balance) = (None, Vec::new());
+                self.store.delete_pages(image).await?;
+                memory.is_tree_clean = true;
+            }
+            return Ok(plans);
+        };
+        memory.is_tree_clean = false;
+        if memory.balance_of != Some(plan.started_at_ms) {
+            memory.balance = self.store.read_pages(plan.started_at_ms).await?;
+            memory.balance_of = Some(plan.started_at_ms);
+        }
+        if memory.balance.len() != plan.total.partitions {
+            let reason = "the coordinators have lost a part of the plan";
+            Arc::make_mut(&mut plans).cancel(Goal::Balance, reason);
+        }
+        Ok(plans)
+    }
+
+    /// Warns when a plan meets its first obstacle. Their figures change with every round.
+    fn note_progress(&self, round: &Round) {
+        let before = std::mem::replace(&mut *self.progress.lock(), round.progress.clone());
+        for (goal, progress) in &round.progress {
+            if before.get(goal).is_none_or(|before| before.obstacles.is_empty()) {
+                progress.obstacles.iter().for_each(|obstacle| warn!("{goal} waits: {obstacle}"));
+            }
+        }
+    }
+}
+
+fn log_moves(survey: &Survey, round: &Round) {
+    let name = |key| survey.partition(key).map(|found| found.name.to_string()).unwrap_or_default();
+    let moves = round.plans.moves.iter();
+    for moved in moves.filter(|moved| round.reassignments.contains_key(&moved.partition)) {
+        let (partition, from, to) = (name(moved.partition), moved.from.0, moved.to.0);
+        info!(%partition, from, to, "moving a replica");
+    }
+    for (moved, reason) in &round.reverted {
+        let (partition, from, to) = (name(moved.partition), moved.from.0, moved.to.0);
+        info!(%partition, from, to, "reverted the move of a replica: {reason}");
+    }
+}
+
+/// Logs the plans that have begun or ended.
+fn log_plans(before: &MovePlans, after: &MovePlans) {
+    for plan in &after.plans {
+        let (goal, total) = (plan.goal, plan.total);
+        match (&plan.state, before.running_for(goal)) {
+            (PlanState::Running, None) => {
+                info!(partitions = total.partitions, bytes = total.bytes, "{goal} has begun");
+            }
+            (PlanState::Done, Some(_)) => info!("{goal} is complete"),
+            (PlanState::Cancelled(reason), Some(_)) => info!("{goal} was cancelled: {reason}"),
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,194 @@
+//! Finds other brokers for the replicas of those that are being drained. Every round does so
+//! again, so a drain adapts to brokers that die and disks that fill.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use ottla_common::cluster_tree::{Goal, MovePlan, MovePlans, PlanState};
+use ottla_common::types::BrokerId;
+
+use crate::load::{BrokerLoad, Loads};
+use crate::obstacles::{Obstacle, Obstacles};
+use crate::queue::{Queue, ReadyMove};
+use crate::survey::{Availability, Survey, SurveyedPartition};
+
+#[derive(Clone, Copy, Debug)]
+pub struct NewDrain {
+    pub broker: BrokerId,
+    pub bytes_per_second: Option<u64>,
+    /// Whether the broker is cordoned along with the start.
+    pub has_cordon: bool,
+    pub now_ms: i64,
+}
+
+/// Returns the plans with this drain, if the broker has replicas. One that runs already continues.
+///
+/// # Errors
+/// Why the drain could not end, or would keep another one from ending.
+pub fn begin(survey: &Survey, before: &MovePlans, new: NewDrain) -> Result<MovePlans, String> {
+    let NewDrain { broker, bytes_per_second, has_cordon, now_ms } = new;
+    let goal = Goal::Drain(broker);
+    let running = before.running_for(goal);
+    let mut plan = MovePlan {
+        goal,
+        state: PlanState::Running,
+        started_at_ms: running.map_or(now_ms, |plan| plan.started_at_ms),
+        total: running.map(|plan| plan.total).unwrap_or_default(),
+        bytes_per_second: bytes_per_second.or(running.and_then(|plan| plan.bytes_per_second)),
+        has_cordon: has_cordon || running.is_some_and(|plan| plan.has_cordon),
+    };
+    let mut plans = before.clone();
+    plans.insert(plan.clone());
+    let loads = Loads::new(survey, &plans.moves);
+    let drained = drained_brokers(&plans);
+    let candidates = loads.brokers.iter().filter(|(id, load)| is_candidate(**id, load, &drained));
+    plans.racks = candidates.filter_map(|(_, load)| load.broker.rack.clone()).collect();
+    if running.is_some() {
+        return Ok(plans);
+    }
+    let [mut without, mut with] = [before, &plans].map(|plans| {
+        let mut queue = Queue::new(plans);
+        enqueue(survey, plans, &mut loads.clone(), &mut queue);
+        queue
+    });
+    for other in drained.into_iter().map(Goal::Drain) {
+        if without.of(other).obstacles.check(&loads).is_ok() {
+            with.of(other).obstacles.check(&loads)?;
+        }
+    }
+    plan.total = with.of(goal).work;
+    let has_work = plan.total.partitions > 0;
+    if !has_work {
+        plans = before.clone();
+    }
+    if has_work || survey.broker(broker).takes_replicas() {
+        plans.cancel(Goal::Balance, format!("{goal} has taken its place"));
+    }
+    if has_work {
+        plans.insert(plan);
+    }
+    Ok(plans)
+}
+
+pub(crate) fn drained_brokers(plans: &MovePlans) -> BTreeSet<BrokerId> {
+    let broker = |plan: &MovePlan| match plan.goal {
+        Goal::Drain(broker) => Some(broker),
+        Goal::Balance => None,
+    };
+    plans.running().filter_map(broker).collect()
+}
+
+/// A silent broker counts, so that one slow answer does not decide about racks.
+fn is_candidate(id: BrokerId, load: &BrokerLoad<'_>, drained: &BTreeSet<BrokerId>) -> bool {
+    load.broker.availability <= Availability::Silent
+        && !load.broker.is_cordoned
+        && !drained.contains(&id)
+}
+
+/// Adds the rest of all drains: first the partitions with the fewest copies, then the largest,
+/// which are the hardest to fit.
+pub(crate) fn enqueue<'a>(
+    survey: &'a Survey,
+    plans: &MovePlans,
+    loads: &mut Loads<'a>,
+    queue: &mut Queue<'a>,
+) {
+    let drains = Drains { survey, drained: drained_brokers(plans), racks: &plans.racks };
+    let is_drained = |id: &&BrokerId| drains.drained.contains(id);
+    let concerned = survey.partitions.iter().filter(|partition| {
+        partition.replicas.iter().chain(&partition.removing).any(|id| is_drained(&id))
+    });
+    let mut concerned: Vec<_> = concerned.collect();
+    concerned.sort_by_key(|partition| (partition.complete.len(), Reverse(partition.bytes)));
+    for partition in concerned {
+        for &from in partition.removing.iter().filter(is_drained) {
+            let is_foreign = !queue.is_taken(partition);
+            let remainder = queue.of(Goal::Drain(from));
+            let missing = partition.adding.iter().map(|id| partition.missing_on(*id)).max();
+            remainder.work.partitions += 1;
+            remainder.work.bytes += missing.unwrap_or(0);
+            if is_foreign {
+                remainder.obstacles.add(Obstacle::Reassigning, partition);
+            }
+        }
+        let (mut leaving, mut staying): (Vec<BrokerId>, Vec<BrokerId>) =
+            partition.replicas.iter().partition(is_drained);
+        leaving.sort_by_key(|id| partition.complete.contains(id));
+        for from in leaving {
+            let (goal, bytes) = (Goal::Drain(from), partition.bytes.unwrap_or(0));
+            let remainder = queue.of(goal);
+            remainder.work.partitions += 1;
+            remainder.work.bytes += bytes;
+            let vacancy = Vacancy { partition, from, staying: &staying };
+            if let Some(to) = drains.replacement(&vacancy, loads, &mut remainder.obstacles)
+                && let Some(disk) = loads.reserve(to, bytes)
+            {
+                staying.push(to);
+                queue.offer(ReadyMove { goal, partition, from, to, disk });
+            }
+        }
+    }
+}
+
+struct Drains<'a> {
+    survey: &'a Survey,
+    drained: BTreeSet<BrokerId>,
+    racks: &'a BTreeSet<String>,
+}
+
+/// A replica that needs another broker.
+struct Vacancy<'a, 'b> {
+    partition: &'a SurveyedPartition,
+    from: BrokerId,
+    /// The partition's other replicas after all drains, as far as they are chosen.
+    staying: &'b [BrokerId],
+}
+
+impl Drains<'_> {
+    /// The broker with room and the fewest replicas, in a rack that the partition does not use.
+    /// The partition loses a rack only if the cluster has none left for it.
+    fn replacement<'a>(
+        &self,
+        vacancy: &Vacancy<'a, '_>,
+        loads: &Loads<'_>,
+        obstacles: &mut Obstacles<'a>,
+    ) -> Option<BrokerId> {
+        let Vacancy { partition, from, staying } = *vacancy;
+        let racks_of = |ids: &[BrokerId]| -> Vec<&str> {
+            ids.iter().filter(|id| **id != from).filter_map(|id| self.survey.rack(*id)).collect()
+        };
+        let (used, used_now) = (racks_of(staying), racks_of(&partition.replicas));
+        let is_in = |load: &BrokerLoad<'_>, racks: &[&str]| {
+            load.broker.rack.as_deref().is_some_and(|rack| racks.contains(&rack))
+        };
+        let mut candidates: Vec<_> = (loads.brokers.iter())
+            .filter(|(id, load)| is_candidate(**id, load, &self.drained) && !staying.contains(id))
+            .collect();
+        if self.survey.rack(from).is_none_or(|rack| !used.contains(&rack)) {
+            if candidates.iter().any(|(_, load)| !is_in(load, &used)) {
+                candidates.retain(|(_, load)| !is_in(load, &used));
+            } else if let Some(rack) = self.racks.iter().find(|rack| !used.contains(&rack.as_str()))
+            {
+                obstacles.add(Obstacle::RackAway(rack.clone()), partition);
+                return None;
+            }
+        }
+        let bytes = partition.bytes.unwrap_or(0);
+        let best = (candidates.iter())
+            .filter(|(_, load)| load.broker.takes_replicas() && load.fits(bytes))
+            .min_by_key(|(_, load)| (is_in(load, &used), is_in(load, &used_now), load.replicas));
+        if let Some((id, _)) = best {
+            return Some(**id);
+        }
+        let obstacle = match candidates.iter().find(|(_, load)| !load.broker.takes_replicas()) {
+            Some((silent, _)) => Obstacle::Unavailable(**silent),
+            None if candidates.is_empty() => Obstacle::NoOtherBroker,
+            None => {
+                obstacles.full.extend(candidates.iter().map(|(id, _)| **id));
+                Obstacle::NoRoom
+            }
+        };
+        obstacles.add(obstacle, partition);
+        None
+    }
+}

@@ -1,0 +1,36 @@
+//! The bounds of moving replicas.
+
+/// The moves into one broker copy what its rate allows in a second, but at most this much.
+pub(crate) const WINDOW_BYTES_MAX: i64 = 64 << 20;
+
+/// Whatever their size, this many replicas move into a broker at a time. It is low, so that a
+/// cancellation wastes little.
+pub(crate) const MOVES_PER_BROKER_MIN: i64 = 2;
+
+/// For small replicas, so that thousands do not take hours.
+pub(crate) const MOVES_PER_BROKER_MAX: i64 = 64;
+
+/// The moves in progress in a cluster, and the reassignments of one round. Each takes about 200
+/// bytes of a znode that every round writes.
+pub const MOVES_MAX: usize = 500;
+
+/// The partitions of the topics that one round changes. It writes their znodes in one request,
+/// with about 20 bytes for each partition.
+pub(crate) const WRITTEN_PARTITIONS_MAX: usize = 50_000;
+
+/// What a replica takes besides its records: a folder, indexes and checkpoints.
+pub(crate) const REPLICA_OVERHEAD_BYTES: i64 = 32 * 1024;
+
+/// Logs may always take one part in this many of a disk, if that leaves half of its free space.
+/// Otherwise nothing could move on a workstation whose disk is filled by other files.
+pub(crate) const NEGLIGIBLE_SHARE: i64 = 1000;
+
+/// A move is reverted once its disk would end this far above the limit. Without the margin, logs
+/// that grow and shrink would start and revert the same move again and again.
+pub(crate) const OVERRUN_PERCENT: i64 = 2;
+
+/// A move whose copy has not changed for this long is stalled. A restart usually takes less.
+pub const STALL_MS: u64 = 60_000;
+
+/// How many partitions or disks a message names.
+pub(crate) const NAMED_MAX: usize = 5;

@@ -1,0 +1,83 @@
+//! What is left of the running plans. `drain` and `balance` fill the queue in each round, and
+//! `round` starts as much of it as the limits allow.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_common::cluster_tree::{Goal, MovePlans, MoveWork, PartitionKey, ReplicaMove};
+use ottla_common::types::BrokerId;
+
+use crate::obstacles::{Obstacle, Obstacles};
+use crate::survey::{Disk, SurveyedPartition};
+
+/// A move that could start now.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ReadyMove<'a> {
+    pub goal: Goal,
+    pub partition: &'a SurveyedPartition,
+    pub from: BrokerId,
+    pub to: BrokerId,
+    pub disk: &'a Disk,
+}
+
+impl ReadyMove<'_> {
+    pub(crate) fn started(self) -> ReplicaMove {
+        let Self { goal, partition, from, to, disk } = self;
+        let replicas = partition.replicas.iter().map(|&id| if id == from { to } else { id });
+        let (replicas, log_dir) = (replicas.collect(), disk.log_dir.clone());
+        ReplicaMove { partition: partition.key, goal, from, to, log_dir, replicas }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Remainder<'a> {
+    /// Includes the moves in progress.
+    pub work: MoveWork,
+    pub obstacles: Obstacles<'a>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Queue<'a> {
+    /// The most urgent first. All of them fit together.
+    pub ready: Vec<ReadyMove<'a>>,
+    /// Partitions that only need their replicas in this order.
+    pub reorders: Vec<(PartitionKey, Vec<BrokerId>)>,
+    remainders: BTreeMap<Goal, Remainder<'a>>,
+    /// The partitions with a move that is in progress or ready. Each has one at a time.
+    taken: BTreeSet<PartitionKey>,
+}
+
+impl<'a> Queue<'a> {
+    pub(crate) fn new(plans: &MovePlans) -> Self {
+        Self { taken: plans.moves.iter().map(|moved| moved.partition).collect(), ..Self::default() }
+    }
+
+    pub(crate) fn of(&mut self, goal: Goal) -> &mut Remainder<'a> {
+        self.remainders.entry(goal).or_default()
+    }
+
+    pub(crate) fn is_taken(&self, partition: &SurveyedPartition) -> bool {
+        self.taken.contains(&partition.key)
+    }
+
+    /// Adds a move that has room, unless its partition cannot move now.
+    pub(crate) fn offer(&mut self, offered: ReadyMove<'a>) {
+        let ReadyMove { goal, partition, from, .. } = offered;
+        if !self.taken.insert(partition.key) {
+            return;
+        }
+        // A reassignment to a broker that has died never ends, so a drain redirects it.
+        let redirects = partition.adding.contains(&from) && !partition.complete.contains(&from);
+        let obstacle = if !partition.is_writable {
+            Obstacle::Flawed
+        } else if partition.leader.is_none() {
+            Obstacle::NoLeader
+        } else if partition.bytes.is_none() {
+            Obstacle::Unmeasured
+        } else if partition.is_reassigning() && !redirects {
+            Obstacle::Reassigning
+        } else {
+            return self.ready.push(offered);
+        };
+        self.of(goal).obstacles.add(obstacle, partition);
+    }
+}

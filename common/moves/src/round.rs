@@ -1,0 +1,211 @@
+//! One round of the controller: from a survey and the stored plans to the reassignments that start
+//! or are reverted now.
+//!
+//! A round never removes a replica that has all committed records. It adds a new one, and the
+//! controller completes the reassignment once that is in sync.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_common::cluster_tree::{
+    Goal, MovePlans, PartitionKey, PlanState, PlannedPartition, ReplicaMove,
+};
+use ottla_common::quantities::count_of;
+use ottla_common::types::{BrokerId, TopicId, TopicPartition};
+
+use crate::limits::{
+    MOVES_MAX, MOVES_PER_BROKER_MAX, MOVES_PER_BROKER_MIN, WINDOW_BYTES_MAX, WRITTEN_PARTITIONS_MAX,
+};
+use crate::load::Loads;
+use crate::obstacles::Obstacle;
+use crate::queue::Queue;
+use crate::requests::PlanProgress;
+use crate::stalls::Stalls;
+use crate::survey::{Availability, Survey, SurveyedPartition};
+use crate::{balance, drain};
+
+/// `plans` and `reassignments` must be written atomically.
+#[derive(Debug, Default)]
+pub struct Round {
+    pub plans: MovePlans,
+    /// The replicas that partitions are to have.
+    pub reassignments: BTreeMap<PartitionKey, Vec<BrokerId>>,
+    /// The moves that some of these reassignments revert, each with the reason.
+    pub reverted: Vec<(ReplicaMove, &'static str)>,
+    /// The partitions whose preferred leaders are to be elected.
+    pub elections: Vec<TopicPartition>,
+    pub progress: BTreeMap<Goal, PlanProgress>,
+}
+
+/// `balance` has the partitions of [`Goal::Balance`], if that runs.
+pub fn decide(
+    survey: &Survey,
+    plans: &MovePlans,
+    balance: &[PlannedPartition],
+    stalls: &Stalls,
+) -> Round {
+    let round = Round { plans: plans.clone(), ..Round::default() };
+    let mut decision = Decision { survey, stalls, round, topics: BTreeSet::new(), written: 0 };
+    decision.note_changes();
+    let mut loads = Loads::new(survey, &decision.round.plans.moves);
+    let mut queue = Queue::new(&decision.round.plans);
+    decision.review_moves(&mut loads, &mut queue);
+    let (plans, mut planned) = (&decision.round.plans, loads.clone());
+    drain::enqueue(survey, plans, &mut planned, &mut queue);
+    let balance = plans.running_for(Goal::Balance).map_or(&[][..], |_| balance);
+    let elsewhere = balance::enqueue(survey, balance, &mut planned, &mut queue);
+    decision.start_moves(&queue);
+    let goals: Vec<Goal> = decision.round.plans.running().map(|plan| plan.goal).collect();
+    for goal in goals {
+        let remainder = queue.of(goal);
+        let (left, obstacles) = (remainder.work, remainder.obstacles.texts(&loads));
+        decision.round.progress.insert(goal, PlanProgress { left, obstacles });
+        match goal {
+            _ if left.partitions > 0 => {}
+            Goal::Drain(_) => decision.round.plans.end(goal, PlanState::Done),
+            Goal::Balance => decision.finish_balance(elsewhere),
+        }
+    }
+    decision.round
+}
+
+struct Decision<'a> {
+    survey: &'a Survey,
+    stalls: &'a Stalls,
+    round: Round,
+    /// The topics of the round's reassignments.
+    topics: BTreeSet<TopicId>,
+    /// The number of their partitions.
+    written: usize,
+}
+
+impl<'a> Decision<'a> {
+    /// Forgets the moves that have ended, and cancels the plans that an operator has overruled
+    /// through Kafka's APIs.
+    fn note_changes(&mut self) {
+        let plans = &mut self.round.plans;
+        for moved in std::mem::take(&mut plans.moves) {
+            let Some(partition) = self.survey.partition(moved.partition) else { continue };
+            let replicas = &partition.replicas;
+            if *replicas == moved.replicas && partition.adding.contains(&moved.to) {
+                plans.moves.push(moved);
+            } else if !partition.is_reassigning()
+                && replicas.contains(&moved.from)
+                && !replicas.contains(&moved.to)
+            {
+                let reason = format!("somebody cancelled the reassignment of {}", partition.name);
+                plans.cancel(moved.goal, reason);
+            }
+        }
+        for id in drain::drained_brokers(plans) {
+            let had_cordon = plans.running_for(Goal::Drain(id)).is_some_and(|plan| plan.has_cordon);
+            if had_cordon && !self.survey.broker(id).is_cordoned {
+                plans.cancel(Goal::Drain(id), "the broker accepts new replicas again");
+            }
+        }
+    }
+
+    /// Reverts the moves that should not continue, the newest first, and notes what holds up the
+    /// others.
+    fn review_moves(&mut self, loads: &mut Loads<'_>, queue: &mut Queue<'a>) {
+        let drained = drain::drained_brokers(&self.round.plans);
+        for moved in std::mem::take(&mut self.round.plans.moves).into_iter().rev() {
+            let Some(partition) = self.survey.partition(moved.partition) else { continue };
+            let is_up = self.survey.broker(moved.to).availability == Availability::Up;
+            let is_stalled = self.stalls.contains(&moved);
+            let reason = if !is_dispensable(partition, moved.to) {
+                None
+            } else if self.round.plans.running_for(moved.goal).is_none() {
+                Some("its plan was cancelled")
+            } else if drained.contains(&moved.to) {
+                Some("the new broker is being drained")
+            } else if is_stalled && !is_up {
+                Some("the new broker is not available")
+            } else {
+                loads.shed(&moved, partition).then_some("the new disk has no room any more")
+            };
+            if let Some(reason) = reason
+                && self.reassign(moved.partition, moved.replicas_before())
+            {
+                self.round.reverted.push((moved, reason));
+                continue;
+            }
+            let obstacles = &mut queue.of(moved.goal).obstacles;
+            if partition.leader.is_none() {
+                obstacles.add(Obstacle::NoLeader, partition);
+            } else if !is_up {
+                obstacles.add(Obstacle::Unavailable(moved.to), partition);
+            } else if is_stalled {
+                obstacles.add(Obstacle::Stalled(moved.to), partition);
+            }
+            self.round.plans.moves.push(moved);
+        }
+        self.round.plans.moves.reverse();
+    }
+
+    /// Stalled moves have no weight, so that they do not hold up the others.
+    fn start_moves(&mut self, queue: &Queue<'_>) {
+        let rate =
+            self.round.plans.bytes_per_second().unwrap_or(self.survey.limits.bytes_per_second);
+        let window =
+            i64::try_from(rate).unwrap_or(i64::MAX).clamp(MOVES_PER_BROKER_MAX, WINDOW_BYTES_MAX);
+        let weight = |partition: &SurveyedPartition| {
+            let least = (window - 1) / MOVES_PER_BROKER_MAX + 1;
+            partition.bytes.unwrap_or(window).clamp(least, window / MOVES_PER_BROKER_MIN)
+        };
+        let mut weights: BTreeMap<BrokerId, i64> = BTreeMap::new();
+        for moved in self.round.plans.moves.iter().filter(|moved| !self.stalls.contains(moved)) {
+            let partition = self.survey.partition(moved.partition);
+            *weights.entry(moved.to).or_default() += partition.map_or(0, weight);
+        }
+        for ready in &queue.ready {
+            // A move that has to wait counts too: less urgent ones must not keep taking its place.
+            let total = weights.entry(ready.to).or_default();
+            *total += weight(ready.partition);
+            if *total <= window && self.round.plans.moves.len() < MOVES_MAX {
+                let moved = ready.started();
+                if self.reassign(moved.partition, moved.replicas.clone()) {
+                    self.round.plans.moves.push(moved);
+                }
+            }
+        }
+        for (partition, replicas) in queue.reorders.iter().take(MOVES_MAX) {
+            self.reassign(*partition, replicas.clone());
+        }
+    }
+
+    /// Returns false if the round's write has no room for it.
+    fn reassign(&mut self, partition: PartitionKey, replicas: Vec<BrokerId>) -> bool {
+        let is_new = !self.topics.contains(&partition.0);
+        if self.round.reassignments.len() >= MOVES_MAX
+            || (is_new && self.written >= WRITTEN_PARTITIONS_MAX)
+        {
+            return false;
+        }
+        if self.topics.insert(partition.0) {
+            self.written += self.survey.topic(partition.0).len();
+        }
+        let earlier = self.round.reassignments.insert(partition, replicas);
+        assert!(earlier.is_none(), "one round reassigns {partition:?} twice");
+        true
+    }
+
+    fn finish_balance(&mut self, elsewhere: usize) {
+        let Round { plans, elections, .. } = &mut self.round;
+        if elsewhere > 0 {
+            let partitions = count_of(elsewhere, "partition");
+            let reason = format!("another reassignment has moved {partitions}");
+            return plans.cancel(Goal::Balance, reason);
+        }
+        let due = self.survey.partitions.iter().filter(|partition| partition.needs_election);
+        *elections = due.map(|partition| partition.name.clone()).collect();
+        if elections.is_empty() {
+            plans.end(Goal::Balance, PlanState::Done);
+        }
+    }
+}
+
+/// Whether the partition has all its records without this new replica. Without a leader, the
+/// replica's log may yet turn out to be the most complete one.
+fn is_dispensable(partition: &SurveyedPartition, broker: BrokerId) -> bool {
+    partition.is_writable && partition.leader.is_some() && !partition.complete.contains(&broker)
+}

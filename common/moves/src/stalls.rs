@@ -1,0 +1,41 @@
+//! Notices the moves whose copies do not change.
+
+use std::collections::BTreeMap;
+
+use ottla_common::cluster_tree::{PartitionKey, ReplicaMove};
+use ottla_common::types::BrokerId;
+
+use crate::limits::STALL_MS;
+use crate::survey::Survey;
+
+#[derive(Clone, Copy, Debug)]
+struct LastChange {
+    /// `None` if the copy was not measured.
+    bytes: Option<i64>,
+    at_ms: u64,
+}
+
+/// Only in the controller's memory: the next controller starts its times again.
+#[derive(Clone, Debug, Default)]
+pub struct Stalls {
+    copies: BTreeMap<(PartitionKey, BrokerId), LastChange>,
+    now_ms: u64,
+}
+
+impl Stalls {
+    /// `now_ms` is monotonic.
+    pub fn observe(&mut self, survey: &Survey, moves: &[ReplicaMove], now_ms: u64) {
+        let copies = moves.iter().filter_map(|moved| {
+            let key = (moved.partition, moved.to);
+            let bytes = survey.partition(moved.partition)?.copy_on(moved.to).map(|copy| copy.bytes);
+            let same = self.copies.get(&key).filter(|last| last.bytes == bytes);
+            Some((key, same.copied().unwrap_or(LastChange { bytes, at_ms: now_ms })))
+        });
+        *self = Self { copies: copies.collect(), now_ms };
+    }
+
+    pub(crate) fn contains(&self, moved: &ReplicaMove) -> bool {
+        let last = self.copies.get(&(moved.partition, moved.to));
+        last.is_some_and(|last| self.now_ms.saturating_sub(last.at_ms) >= STALL_MS)
+    }
+}

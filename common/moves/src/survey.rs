@@ -1,0 +1,160 @@
+//! The state of a cluster as far as moves depend on it: its metadata, and what the brokers have
+//! measured on their disks.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use ottla_common::cluster_tree::PartitionKey;
+use ottla_common::types::{BrokerId, TopicId, TopicPartition};
+
+use crate::limits::NEGLIGIBLE_SHARE;
+
+/// Whether a broker can create replicas.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Availability {
+    Up,
+    /// It is registered, but has not described its disks.
+    Silent,
+    DirectoryOffline,
+    /// Or shutting down.
+    #[default]
+    Down,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct SurveyedBroker {
+    /// A broker without a rack counts as a rack by itself.
+    pub rack: Option<String>,
+    pub availability: Availability,
+    pub is_cordoned: bool,
+    pub disks: Vec<Disk>,
+}
+
+impl SurveyedBroker {
+    pub(crate) fn takes_replicas(&self) -> bool {
+        self.availability == Availability::Up && !self.is_cordoned
+    }
+}
+
+/// The volume of a log directory.
+#[derive(Clone, Debug, Default)]
+pub struct Disk {
+    pub log_dir: String,
+    pub total_bytes: i64,
+    /// Includes the spare copies in the trash, which the broker deletes when it needs the space.
+    pub free_bytes: i64,
+    /// The size of the replicas on it.
+    pub log_bytes: i64,
+    pub is_cordoned: bool,
+}
+
+impl Disk {
+    /// How many more bytes fit below the limit once `incoming` have arrived; negative above it.
+    pub(crate) fn room(&self, incoming: i64, max_percent: i64) -> i64 {
+        let room = self.free_bytes - self.total_bytes / 100 * (100 - max_percent);
+        let negligible = self.total_bytes / NEGLIGIBLE_SHARE - self.log_bytes;
+        let negligible = negligible.min(self.free_bytes / 2);
+        (if negligible >= incoming { room.max(negligible) } else { room }) - incoming
+    }
+}
+
+#[derive(Clone, Debug)]
+pub struct SurveyedPartition {
+    pub key: PartitionKey,
+    pub name: TopicPartition,
+    /// After the reassignment in progress, if there is one. The preferred leader comes first.
+    pub replicas: Vec<BrokerId>,
+    pub adding: Vec<BrokerId>,
+    pub removing: Vec<BrokerId>,
+    /// The replicas with all committed records: the ISR and the eligible leader replicas.
+    pub complete: Vec<BrokerId>,
+    pub leader: Option<BrokerId>,
+    /// False while its topic's znodes are unreadable or contradict each other.
+    pub is_writable: bool,
+    /// Whether the preferred leader does not lead, and could.
+    pub needs_election: bool,
+    /// The largest of the complete replicas; `None` if none was measured.
+    pub bytes: Option<i64>,
+    /// The logs of the other replicas, as far as they exist and were measured.
+    pub partial: Vec<PartialCopy>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct PartialCopy {
+    pub broker: BrokerId,
+    /// An index into the broker's disks.
+    pub disk: usize,
+    pub bytes: i64,
+}
+
+impl SurveyedPartition {
+    pub(crate) fn is_reassigning(&self) -> bool {
+        !self.adding.is_empty() || !self.removing.is_empty()
+    }
+
+    pub(crate) fn copy_on(&self, broker: BrokerId) -> Option<&PartialCopy> {
+        self.partial.iter().find(|copy| copy.broker == broker)
+    }
+
+    /// The bytes that a replica has yet to fetch, as far as that is known.
+    pub(crate) fn missing_on(&self, broker: BrokerId) -> i64 {
+        let bytes = self.bytes.filter(|_| !self.complete.contains(&broker)).unwrap_or(0);
+        (bytes - self.copy_on(broker).map_or(0, |copy| copy.bytes)).max(0)
+    }
+}
+
+/// `cluster.moves.*`.
+#[derive(Clone, Copy, Debug)]
+pub struct MoveLimits {
+    pub bytes_per_second: u64,
+    pub disk_max_percent: i64,
+}
+
+#[derive(Clone, Debug)]
+pub struct Survey {
+    /// Includes those that are down.
+    pub(crate) brokers: BTreeMap<BrokerId, SurveyedBroker>,
+    pub(crate) partitions: Vec<SurveyedPartition>,
+    pub(crate) limits: MoveLimits,
+    /// Where each topic is in `partitions`.
+    topics: BTreeMap<TopicId, Range<usize>>,
+}
+
+impl Survey {
+    /// The partitions of each topic must follow each other, in the order of their numbers.
+    pub fn new(
+        brokers: BTreeMap<BrokerId, SurveyedBroker>,
+        partitions: Vec<SurveyedPartition>,
+        limits: MoveLimits,
+    ) -> Self {
+        let mut topics = BTreeMap::new();
+        for (index, partition) in partitions.iter().enumerate() {
+            topics.entry(partition.key.0).or_insert(index..index).end = index + 1;
+        }
+        Self { brokers, partitions, limits, topics }
+    }
+
+    pub fn partition(&self, key: PartitionKey) -> Option<&SurveyedPartition> {
+        self.topic(key.0).get(usize::try_from(key.1).ok()?)
+    }
+
+    pub(crate) fn topic(&self, id: TopicId) -> &[SurveyedPartition] {
+        let range = self.topics.get(&id).cloned().unwrap_or_default();
+        self.partitions.get(range).unwrap_or_default()
+    }
+
+    /// A broker that the survey lacks is down.
+    pub(crate) fn broker(&self, id: BrokerId) -> &SurveyedBroker {
+        static UNKNOWN: SurveyedBroker = SurveyedBroker {
+            rack: None,
+            availability: Availability::Down,
+            is_cordoned: false,
+            disks: Vec::new(),
+        };
+        self.brokers.get(&id).unwrap_or(&UNKNOWN)
+    }
+
+    pub(crate) fn rack(&self, id: BrokerId) -> Option<&str> {
+        self.broker(id).rack.as_deref()
+    }
+}

@@ -1,0 +1,189 @@
+//! The znodes in which the controller keeps its plans for moving replicas, so that the next
+//! controller continues them.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::{codec, decode, encode};
+use crate::types::{BrokerId, TopicId};
+
+/// A topic's ID and a partition's number.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct PartitionKey(pub TopicId, pub i32);
+
+/// What a plan is for. There is at most one plan for each goal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Goal {
+    /// The broker has no replicas. Each gets its new broker when its turn comes.
+    Drain(BrokerId),
+    /// The partitions have the replicas that the [`BalancePage`]s list.
+    Balance,
+}
+
+impl fmt::Display for Goal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Drain(broker) => write!(f, "the drain of broker {broker}"),
+            Self::Balance => f.write_str("the balancing"),
+        }
+    }
+}
+
+/// An amount of moving.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MoveWork {
+    pub partitions: usize,
+    pub bytes: i64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum PlanState {
+    Running,
+    Done,
+    /// With the reason.
+    Cancelled(String),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MovePlan {
+    pub goal: Goal,
+    pub state: PlanState,
+    /// Milliseconds since 1970.
+    pub started_at_ms: i64,
+    pub total: MoveWork,
+    /// In place of `cluster.moves.bytes.per.second`.
+    pub bytes_per_second: Option<u64>,
+    /// Whether the drain has cordoned its broker. If so, it ends when the cordon is lifted.
+    pub has_cordon: bool,
+}
+
+impl MovePlan {
+    pub fn is_running(&self) -> bool {
+        self.state == PlanState::Running
+    }
+}
+
+/// A reassignment that the controller has started. It replaces one replica.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplicaMove {
+    pub partition: PartitionKey,
+    pub goal: Goal,
+    pub from: BrokerId,
+    pub to: BrokerId,
+    /// The log directory of `to` that has room for the replica.
+    pub log_dir: String,
+    /// After the move.
+    pub replicas: Vec<BrokerId>,
+}
+
+impl ReplicaMove {
+    pub fn replicas_before(&self) -> Vec<BrokerId> {
+        self.replicas.iter().map(|&id| if id == self.to { self.from } else { id }).collect()
+    }
+}
+
+/// A move enters this node in the multi that starts its reassignment.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MovePlans {
+    version: u32,
+    /// Those that run, and the last ones that have ended. The oldest comes first.
+    pub plans: Vec<MovePlan>,
+    pub moves: Vec<ReplicaMove>,
+    /// The racks that took replicas when the last drain was requested. Drains wait for them, so
+    /// that a restart does not leave a partition in fewer racks.
+    pub racks: BTreeSet<String>,
+}
+
+impl Default for MovePlans {
+    fn default() -> Self {
+        Self { version: 1, plans: Vec::new(), moves: Vec::new(), racks: BTreeSet::new() }
+    }
+}
+
+impl MovePlans {
+    pub const PATH: &str = "/cluster/moves";
+
+    /// How many plans that have ended are kept, for the commands that wait for them.
+    const ENDED_MAX: usize = 32;
+
+    pub fn running(&self) -> impl Iterator<Item = &MovePlan> {
+        self.plans.iter().filter(|plan| plan.is_running())
+    }
+
+    pub fn running_for(&self, goal: Goal) -> Option<&MovePlan> {
+        self.running().find(|plan| plan.goal == goal)
+    }
+
+    pub fn is_idle(&self) -> bool {
+        self.moves.is_empty() && self.running().next().is_none()
+    }
+
+    /// A broker has one throttle for all moves, so the lowest rate that a plan names applies.
+    pub fn bytes_per_second(&self) -> Option<u64> {
+        self.running().filter_map(|plan| plan.bytes_per_second).min()
+    }
+
+    /// Replaces the plan with the same goal.
+    pub fn insert(&mut self, plan: MovePlan) {
+        self.plans.retain(|other| other.goal != plan.goal);
+        if self.plans.len() - self.running().count() >= Self::ENDED_MAX
+            && let Some(oldest) = self.plans.iter().position(|other| !other.is_running())
+        {
+            self.plans.remove(oldest);
+        }
+        self.plans.push(plan);
+    }
+
+    /// Does nothing unless a plan for the goal runs.
+    pub fn end(&mut self, goal: Goal, state: PlanState) {
+        let mut plans = self.plans.iter_mut();
+        if let Some(plan) = plans.find(|plan| plan.goal == goal && plan.is_running()) {
+            plan.state = state;
+        }
+    }
+
+    /// The next round reverts the plan's unfinished moves.
+    pub fn cancel(&mut self, goal: Goal, reason: impl Into<String>) {
+        self.end(goal, PlanState::Cancelled(reason.into()));
+    }
+
+    codec!(encode, decode);
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PlannedPartition {
+    pub partition: PartitionKey,
+    pub before: Vec<BrokerId>,
+    pub after: Vec<BrokerId>,
+}
+
+/// A part of the partitions that [`Goal::Balance`] changes. Pages are written before their plan,
+/// never change, and are deleted when it has ended.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BalancePage {
+    version: u32,
+    /// That of its plan.
+    pub started_at_ms: i64,
+    pub partitions: Vec<PlannedPartition>,
+}
+
+impl BalancePage {
+    pub const PARENT: &str = "/cluster/balance";
+
+    /// About 200 kB.
+    pub const PARTITIONS_MAX: usize = 2000;
+
+    pub fn new(started_at_ms: i64, partitions: Vec<PlannedPartition>) -> Self {
+        Self { version: 1, started_at_ms, partitions }
+    }
+
+    pub fn path(number: usize) -> String {
+        format!("{}/{number}", Self::PARENT)
+    }
+
+    codec!(encode, decode);
+}
