@@ -187,3 +187,25 @@ impl BalancePage {
 
     codec!(encode, decode);
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::Uuid;
+
+    #[test]
+    fn released_plans_are_read() {
+        let stored = include_bytes!("../../../tests/released/move-plans.json");
+        let plans = MovePlans::decode(stored).unwrap();
+        assert_eq!(
+            Vec::from_iter(plans.running().map(|plan| plan.goal)),
+            [Goal::Drain(BrokerId(3))]
+        );
+        assert_eq!(plans.bytes_per_second(), Some(1000));
+        assert_eq!(plans.moves[0].replicas_before(), [1, 3].map(BrokerId));
+        let page = BalancePage::decode(include_bytes!("../../../tests/released/balance-page.json"));
+        let [before, after] = [[1, 3], [2, 1]].map(|ids| ids.map(BrokerId).to_vec());
+        let planned = PlannedPartition { partition: PartitionKey(Uuid([1; 16]), 7), before, after };
+        assert_eq!(page.unwrap(), BalancePage::new(5, vec![planned]));
+    }
+}

@@ -5,6 +5,7 @@
 
 mod apply;
 mod mirror;
+mod moves;
 mod upkeep;
 
 use std::collections::BTreeMap;
@@ -123,14 +124,15 @@ async fn a_broker_can_be_removed_after_its_replicas_have_moved() {
     assert_eq!((deleted.code, &*deleted.stdout), (1, "Deleted topic wide\n"), "{deleted:?}");
     assert!(deleted.stderr.contains("topic typo does not exist"), "{deleted:?}");
 
-    // Broker 2 remains a replica but is stopped, so the reassignment cannot finish.
-    brokers.stop_broker(2).await.unwrap();
-    until(&brokers, partition_of("orders", |partition| partition.isr == ids(&[1]))).await;
+    // The throttle keeps the move from finishing.
+    moves::write(&brokers, "orders", 6).await;
+    let drain = ["cluster", "drain", "1", "--no-wait", "--throttle"];
     for attempt in 1..=2 {
-        let begun = operator.run(&brokers, &["cluster", "drain", "1", "--no-wait"]).await;
+        let begun = operator.run(&brokers, &[&drain[..], &["1"]].concat()).await;
         assert_eq!(begun.stdout, "Moving 1 replica off broker 1\n", "{attempt}: {begun:?}");
         assert_eq!(operator.state_of_first(&brokers).await, "draining");
     }
+    until(&brokers, partition_of("orders", |partition| partition.adding == ids(&[3]))).await;
     let plan = tempfile::NamedTempFile::new().unwrap();
     let back = r#"{"version":1,"partitions":[{"topic":"orders","partition":0,"replicas":[1,2]}]}"#;
     std::fs::write(plan.path(), back).unwrap();
@@ -138,7 +140,7 @@ async fn a_broker_can_be_removed_after_its_replicas_have_moved() {
     let second = operator.run(&brokers, &reassign).await;
     assert!(second.code == 1 && second.stderr.contains("--additional"), "{second:?}");
 
-    brokers.start_broker(2).await.unwrap();
+    assert_eq!(operator.run(&brokers, &[&drain[..], &["1GB"]].concat()).await.code, 0);
     // `remove` only drains a running broker. Once it is stopped, a second run unregisters it.
     let drained = operator.json(&brokers, &["cluster", "remove", "1"]).await;
     assert_eq!(drained, serde_json::json!({ "broker": 1, "state": "drained" }));

@@ -123,7 +123,7 @@ def reassign(site, name, chance):
     conclude(writer)
 
 
-@operation("cluster drain", "cluster undrain", "cluster remove", occupies="brokers")
+@operation("cluster drain", "cluster moves", "cluster undrain", "cluster remove", occupies="brokers")
 def drain(site, name, _chance):
     """A fourth broker gets replicas, is drained, and leaves."""
     spare, writer = site.add_spare_broker(), busy_topic(site, name)
@@ -131,6 +131,7 @@ def drain(site, name, _chance):
     move(site, name, [[spare.node, 1], [3, spare.node]])
     yield
     site.insist("cluster", "drain", spare.node, "--no-wait")
+    site.insist("cluster", "moves", "--cancel")
     site.insist("cluster", "undrain", spare.node)
     site.insist("cluster", "drain", spare.node)
     with site.claim(lambda: [spare]):

@@ -277,6 +277,39 @@ fn a_spare_replica_leaves_the_trash_before_an_older_deleted_topic() {
     assert!(trash.free_oldest().is_some() && !manager.has_trashed(ID));
 }
 
+/// A volume with this many bytes in all, and free.
+#[derive(Debug)]
+struct SizedVolume(u64, u64);
+
+impl FaultHook for SizedVolume {
+    fn before(&self, _: FileOperation, _: &Path, _: usize) -> Verdict {
+        Verdict::Proceed
+    }
+
+    fn volume_bytes(&self) -> Option<(u64, u64)> {
+        Some((self.0, self.1))
+    }
+}
+
+#[test]
+fn only_spare_replicas_leave_a_filling_disk_and_only_if_that_helps() {
+    for (total, free, stays) in
+        [(10_000, 3000, true), (10_000, 2000, false), (1 << 40, 1 << 37, true)]
+    {
+        let dir = folder();
+        let manager =
+            open_on(dir.path(), FileSystem::with_hook(Arc::new(SizedVolume(total, free))));
+        delete(&manager, &filled(&manager, 0, ID));
+        let spare = filled(&manager, 1, Uuid([2; 16]));
+        let moved = Reason::ReplicaRemoved { broker_id: BrokerId(1), holders: vec![BrokerId(2)] };
+        manager.discard(std::slice::from_ref(spare.topic_partition()), &moved).unwrap();
+        spare.dir().settle_trash();
+        spare.dir().free_spare_replicas();
+        assert_eq!(spare.dir().trash().spare_bytes() > 0, stays, "{free} of {total}");
+        assert!(manager.has_trashed(ID));
+    }
+}
+
 /// A process that has run out of file descriptors when it copies records to the trash.
 #[derive(Debug)]
 struct NoDescriptorForCopies;

@@ -1,0 +1,60 @@
+//! The simulator of moving replicas. The real planner and the real rules of reassignments run
+//! against a modelled [`cluster`], in which brokers die, disks fill and controllers change. A seed
+//! decides everything; [`run`] has the events and the checks.
+
+mod cluster;
+mod run;
+
+use std::time::Duration;
+
+use anyhow::Context as _;
+use clap::Parser;
+
+use self::cluster::Size;
+use self::run::{Run, Totals};
+
+/// Simulate drains and balancing under faults.
+#[derive(Parser)]
+struct Arguments {
+    /// The first seed.
+    #[arg(long, default_value_t = 1)]
+    first: u64,
+    /// How many seeds to run.
+    #[arg(long, default_value_t = 100)]
+    seeds: u64,
+    /// Use 100 brokers and 100,000 partitions, instead of up to 12 and 200.
+    #[arg(long)]
+    large: bool,
+}
+
+fn main() -> anyhow::Result<()> {
+    let Arguments { first, seeds, large } = Arguments::parse();
+    let size = if large { Size::Large } else { Size::Small };
+    let mut totals = Totals::default();
+    for seed in first..first + seeds {
+        Run::new(seed, size, &mut totals).play().with_context(|| format!("seed {seed}"))?;
+    }
+    let Totals { plans, refusals, started, reverted, rounds, requests } = totals;
+    println!(
+        "{seeds} seeds: {plans} plans, {refusals} refused, {started} moves, {reverted} reverted"
+    );
+    print_times("rounds", rounds);
+    print_times("requests", requests);
+    Ok(())
+}
+
+fn print_times(what: &str, mut times: Vec<Duration>) {
+    times.sort_unstable();
+    if let (Some(median), Some(longest)) = (times.get(times.len() / 2), times.last()) {
+        println!("{} {what}: median {median:.1?}, longest {longest:.1?}", times.len());
+    }
+}
+
+#[test]
+fn moves_end_within_their_limits_and_cost_no_copy() -> anyhow::Result<()> {
+    let mut totals = Totals::default();
+    for seed in ottla_testing::seeds(60, 2000) {
+        Run::new(seed, Size::Small, &mut totals).play()?;
+    }
+    Ok(())
+}

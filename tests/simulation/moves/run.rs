@@ -1,0 +1,259 @@
+//! One run: an operator's requests and random faults, then repairs, after which all plans must end.
+//! Every fourth seed has one request, no faults and no repairs.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, bail, ensure};
+use fastrand::Rng;
+use ottla_common::cluster_tree::{
+    Goal, MovePlan, MovePlans, MoveWork, PartitionKey, PlanState, PlannedPartition, ReplicaMove,
+};
+use ottla_common::types::BrokerId;
+use ottla_moves::balance;
+use ottla_moves::drain::{self, NewDrain};
+use ottla_moves::limits::MOVES_MAX;
+use ottla_moves::round::{self, Round};
+use ottla_moves::stalls::Stalls;
+use ottla_moves::survey::PartialCopy;
+
+use crate::cluster::{Broker, Cluster, LIMITS, Size, index};
+
+const STEP_MS: u64 = 10_000;
+const FAULTY_STEPS: usize = 60;
+/// After this many steps without a move, a plan is stuck.
+const IDLE_STEPS_MAX: usize = 30;
+
+#[derive(Default)]
+pub(crate) struct Totals {
+    pub plans: usize,
+    pub refusals: usize,
+    pub started: usize,
+    pub reverted: usize,
+    /// With the survey's construction.
+    pub rounds: Vec<Duration>,
+    pub requests: Vec<Duration>,
+}
+
+pub(crate) struct Run<'a> {
+    rng: Rng,
+    has_faults: bool,
+    cluster: Cluster,
+    now_ms: u64,
+    plans: MovePlans,
+    balance: Vec<PlannedPartition>,
+    stalls: Stalls,
+    /// The moves to each broker since its last fault, or the operator's last request.
+    started: BTreeMap<BrokerId, BTreeSet<PartitionKey>>,
+    /// How many racks took replicas at that request.
+    open_racks: usize,
+    totals: &'a mut Totals,
+}
+
+impl<'a> Run<'a> {
+    pub(crate) fn new(seed: u64, size: Size, totals: &'a mut Totals) -> Self {
+        let mut rng = Rng::with_seed(seed);
+        Self {
+            cluster: Cluster::random(&mut rng, size),
+            rng,
+            has_faults: !seed.is_multiple_of(4),
+            now_ms: 0,
+            plans: MovePlans::default(),
+            balance: Vec::new(),
+            stalls: Stalls::default(),
+            started: BTreeMap::new(),
+            open_racks: 0,
+            totals,
+        }
+    }
+
+    pub(crate) fn play(mut self) -> anyhow::Result<()> {
+        ensure!(self.step()?.reassignments.is_empty(), "replicas move without a plan");
+        self.request();
+        if self.has_faults {
+            for _ in 0..FAULTY_STEPS {
+                self.event()?;
+                self.step()?;
+            }
+            self.repair();
+        }
+        let mut idle_steps = 0;
+        while !self.plans.is_idle() {
+            let round = self.step()?;
+            idle_steps = if round.reassignments.is_empty() { idle_steps + 1 } else { 0 };
+            if idle_steps > IDLE_STEPS_MAX {
+                bail!("the moves do not end: {:?}, {:?}", round.progress, self.plans);
+            }
+        }
+        let mut partitions = self.cluster.partitions.values();
+        ensure!(partitions.all(|held| held.state.adding.is_empty()), "a reassignment is left over");
+        Ok(())
+    }
+
+    fn any_broker(&mut self) -> BrokerId {
+        BrokerId(self.rng.i32(0..self.cluster.brokers.len() as i32))
+    }
+
+    fn event(&mut self) -> anyhow::Result<()> {
+        let id = self.any_broker();
+        let broker = &mut self.cluster.brokers[index(id)];
+        match self.rng.u8(..24) {
+            0 | 1 => {
+                broker.is_up = false;
+                self.started.remove(&id);
+            }
+            2 | 3 => {
+                let volume = self.rng.choice(&mut broker.volumes).context("no disk")?;
+                volume.foreign_bytes = self.rng.i64(0..volume.total_bytes / 2);
+                self.started.remove(&id);
+            }
+            4 | 5 => {
+                // A new controller knows only what the tree has.
+                self.plans = MovePlans::decode(&self.plans.encode())?;
+                self.stalls = Stalls::default();
+            }
+            6 | 7 => self.request(),
+            8 => {
+                broker.is_cordoned = false;
+                self.started.clear();
+            }
+            9 if self.rng.u8(..4) == 0 => self.plans.cancel(Goal::Balance, "the seed says so"),
+            _ => broker.is_up = true,
+        }
+        Ok(())
+    }
+
+    /// Drains a broker, or adds one and balances.
+    fn request(&mut self) {
+        let (id, began) = (self.any_broker(), Instant::now());
+        let result = if self.rng.bool() { self.drain(id) } else { self.add_and_balance(id) };
+        self.totals.requests.push(began.elapsed());
+        if result.is_err() {
+            self.totals.refusals += 1;
+            return;
+        }
+        self.totals.plans += 1;
+        self.started.clear();
+        let open = (0..).map(BrokerId).zip(&self.cluster.brokers).filter(|(id, broker)| {
+            broker.is_up
+                && !broker.is_cordoned
+                && self.plans.running_for(Goal::Drain(*id)).is_none()
+        });
+        self.open_racks = self.cluster.count_racks(&Vec::from_iter(open.map(|(id, _)| id)));
+    }
+
+    fn drain(&mut self, broker: BrokerId) -> Result<(), String> {
+        let has_cordon = self.cluster.brokers[index(broker)].is_up;
+        let new = NewDrain { broker, bytes_per_second: None, has_cordon, now_ms: 0 };
+        self.plans = drain::begin(&self.cluster.survey(), &self.plans, new)?;
+        self.cluster.brokers[index(broker)].is_cordoned |= has_cordon;
+        Ok(())
+    }
+
+    fn add_broker_like(&mut self, id: BrokerId) {
+        let model = self.cluster.brokers[index(id)].clone();
+        self.cluster.brokers.push(Broker { is_up: true, is_cordoned: false, ..model });
+    }
+
+    fn add_and_balance(&mut self, like: BrokerId) -> Result<(), String> {
+        self.add_broker_like(like);
+        let planned = balance::plan(&self.cluster.survey(), &self.plans);
+        assert!(self.has_faults || planned.is_ok(), "a sound cluster is not balanced: {planned:?}");
+        self.balance = planned?.partitions;
+        self.plans.insert(MovePlan {
+            goal: Goal::Balance,
+            state: PlanState::Running,
+            started_at_ms: 0,
+            total: MoveWork::default(),
+            bytes_per_second: None,
+            has_cordon: false,
+        });
+        Ok(())
+    }
+
+    /// Grows the disks, and starts the brokers. One that is being drained stays dead, unless it has
+    /// the last copy of a partition.
+    fn repair(&mut self) {
+        let partitions = self.cluster.partitions.values();
+        let leaderless = partitions.clone().filter(|held| held.state.leader.is_none());
+        let needed: BTreeSet<_> = leaderless.flat_map(|held| &held.state.isr).collect();
+        let all_bytes: i64 = partitions.map(|held| held.bytes).sum();
+        for (id, broker) in (0..).map(BrokerId).zip(&mut self.cluster.brokers) {
+            broker.is_up |=
+                needed.contains(&id) || self.plans.running_for(Goal::Drain(id)).is_none();
+            broker.volumes.iter_mut().for_each(|volume| volume.total_bytes += 2 * all_bytes);
+        }
+    }
+
+    fn step(&mut self) -> anyhow::Result<Round> {
+        self.cluster.step()?;
+        self.now_ms += STEP_MS;
+        let began = Instant::now();
+        let survey = self.cluster.survey();
+        self.stalls.observe(&survey, &self.plans.moves, self.now_ms);
+        let round = round::decide(&survey, &self.plans, &self.balance, &self.stalls);
+        self.totals.rounds.push(began.elapsed());
+        let loses_race = self.has_faults && self.rng.u8(..10) == 0;
+        if !loses_race {
+            self.apply(&round)?;
+        }
+        Ok(round)
+    }
+
+    fn apply(&mut self, round: &Round) -> anyhow::Result<()> {
+        ensure!(round.plans.moves.len() <= MOVES_MAX, "too many moves at a time");
+        ensure!(self.has_faults || round.reverted.is_empty(), "reverted: {:?}", round.reverted);
+        self.totals.reverted += round.reverted.len();
+        let partitions = &mut self.cluster.partitions;
+        for (key, replicas) in &round.reassignments {
+            partitions.get_mut(key).context("no such partition")?.reassign(replicas)?;
+        }
+        let elected = BTreeSet::from_iter(&round.elections);
+        for partition in partitions.values_mut().filter(|held| elected.contains(&held.name)) {
+            partition.state.leader = Some(partition.state.replicas[0]);
+        }
+        let mut final_bytes = self.cluster.log_bytes(|partition, _| partition.bytes);
+        let moves = round.plans.moves.iter();
+        for moved in moves.filter(|moved| round.reassignments.contains_key(&moved.partition)) {
+            let started = self.start(moved, &mut final_bytes[index(moved.to)]);
+            started.with_context(|| format!("{moved:?}"))?;
+        }
+        for plan in round.plans.plans.iter().filter(|plan| plan.state == PlanState::Done) {
+            let was_running = self.plans.running_for(plan.goal).is_some();
+            ensure!(!was_running || self.is_reached(plan.goal), "{} ends too early", plan.goal);
+        }
+        self.plans = round.plans.clone();
+        Ok(())
+    }
+
+    /// `final_bytes` has what the logs on the new broker's disks will take.
+    fn start(&mut self, moved: &ReplicaMove, final_bytes: &mut [i64]) -> anyhow::Result<()> {
+        self.totals.started += 1;
+        ensure!(
+            self.started.entry(moved.to).or_default().insert(moved.partition),
+            "it is repeated"
+        );
+        let racks = self.cluster.count_racks(&moved.replicas_before()).min(self.open_racks);
+        ensure!(self.cluster.count_racks(&moved.replicas) >= racks, "it costs a rack");
+        let broker = &self.cluster.brokers[index(moved.to)];
+        ensure!(broker.is_up && !broker.is_cordoned, "the broker takes no replicas");
+        let partition =
+            self.cluster.partitions.get_mut(&moved.partition).context("no partition")?;
+        let disk: usize = moved.log_dir.parse()?;
+        partition.logs.push(PartialCopy { broker: moved.to, disk, bytes: 0 });
+        final_bytes[disk] += partition.bytes;
+        let volume = &broker.volumes[disk];
+        let limit = volume.total_bytes / 100 * LIMITS.disk_max_percent;
+        ensure!(final_bytes[disk] + volume.foreign_bytes <= limit, "it fills the disk");
+        Ok(())
+    }
+
+    fn is_reached(&self, goal: Goal) -> bool {
+        let partitions = &self.cluster.partitions;
+        match goal {
+            Goal::Drain(id) => partitions.values().all(|held| !held.state.replicas.contains(&id)),
+            Goal::Balance => (self.balance.iter())
+                .all(|planned| partitions[&planned.partition].state.replicas == planned.after),
+        }
+    }
+}
