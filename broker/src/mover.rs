@@ -1,9 +1,9 @@
 //! Drains and balances brokers. Every broker has a mover, and only the controller's acts.
 //!
-//! Operators' `requests` store plans in the tree. While one runs, each round takes a `survey` of the
-//! cluster, lets `ottla_moves` decide, and has the `store` write the result. The moves are ordinary
-//! reassignments, which the controller's own loop completes. That loop never waits for the mover,
-//! whose surveys may wait for a dead broker.
+//! Operators' `requests` store plans in the tree. While one runs, each round takes a `survey` of
+//! the cluster, lets `ottla_moves` decide, and has the `store` write the result. The moves are
+//! ordinary reassignments, which the controller's own loop completes. That loop never waits for the
+//! mover, whose surveys may wait for a dead broker.
 
 mod leftovers;
 mod requests;
@@ -27,7 +27,7 @@ use ottla_moves::round::{self, Round};
 use ottla_moves::stalls::Stalls;
 use ottla_moves::survey::Survey;
 use tokio::time::{Instant, sleep, timeout};
-use tracing::{debug, info, warn};
+use tracing::{info, warn};
 
 use self::store::{PlanStore, plans_of};
 use self::survey::Surveyor;
@@ -42,6 +42,12 @@ const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// How long the next round waits for a change of the metadata.
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The same while the plans can only wait, since a survey asks for the size of every replica.
+const WAITING_INTERVAL: Duration = Duration::from_secs(5);
+
+/// A few rounds in a row may lose their races.
+const FAILURES_MAX: u32 = 10;
+
 pub(crate) struct Mover {
     store: PlanStore,
     surveyor: Surveyor,
@@ -49,6 +55,10 @@ pub(crate) struct Mover {
     dynamic: DynamicConfig,
     /// Held during a round, and during a request that changes the plans.
     memory: tokio::sync::Mutex<Memory>,
+    /// Held while a balancing is planned only to be shown.
+    previewing: tokio::sync::Mutex<()>,
+    /// Set after [`FAILURES_MAX`] rounds in a row have failed.
+    failure: parking_lot::Mutex<Option<String>>,
     /// From the last round.
     progress: parking_lot::Mutex<BTreeMap<Goal, PlanProgress>>,
 }
@@ -80,6 +90,8 @@ impl Mover {
             admin: admin.clone(),
             dynamic: dynamic.clone(),
             memory: tokio::sync::Mutex::default(),
+            previewing: tokio::sync::Mutex::default(),
+            failure: parking_lot::Mutex::default(),
             progress: parking_lot::Mutex::default(),
         })
     }
@@ -96,33 +108,38 @@ impl Mover {
     }
 
     async fn keep_moving(&self) {
+        let mut failures = 0_u32;
         loop {
             let mut changed = self.store.seen.changed();
             let began = Instant::now();
-            let is_idle = self.round().await.unwrap_or_else(|error| {
-                debug!(%error, "a round of moves has failed; retrying");
-                false
-            });
+            let result = self.round().await;
+            failures = if result.is_ok() { 0 } else { failures.saturating_add(1) };
+            let failure = result.as_ref().err().filter(|_| failures >= FAILURES_MAX);
+            let failure =
+                failure.map(|error| format!("the controller cannot start moves ({error})"));
+            if let Some(failure) = failure.as_ref().filter(|_| failures == FAILURES_MAX) {
+                warn!("{failure}; retrying");
+            }
+            *self.failure.lock() = failure;
             sleep(began.elapsed().clamp(PAUSE_MIN, PAUSE_MAX)).await;
-            let interval = if is_idle { Duration::MAX } else { ROUND_INTERVAL };
-            if let Ok(Err(_)) = timeout(interval, changed.changed()).await {
+            if let Ok(Err(_)) = timeout(result.unwrap_or(ROUND_INTERVAL), changed.changed()).await {
                 return;
             }
         }
     }
 
-    /// Returns whether there is nothing to do until the metadata changes.
-    async fn round(&self) -> Result<bool, AdminError> {
+    /// Returns when the next round is due, unless the metadata changes before.
+    async fn round(&self) -> Result<Duration, AdminError> {
         let memory = &mut *self.memory.lock().await;
         let Ok(image) = self.store.image_as_controller() else {
             *memory = Memory::default();
             self.progress.lock().clear();
-            return Ok(true);
+            return Ok(Duration::MAX);
         };
         let plans = self.with_balance(&image, memory).await?;
         if plans_of(&image).is_idle() {
             memory.stalls = Stalls::default();
-            return Ok(true);
+            return Ok(Duration::MAX);
         }
         let survey = self.surveyor.survey(&image).await?;
         memory.stalls.observe(&survey, &plans.moves, monotonic_ms());
@@ -142,11 +159,11 @@ impl Mover {
             // The next round repeats those that fail.
             self.admin.elect_leaders(ElectionType::Preferred, asked).await;
         }
-        Ok(false)
+        Ok(if round.plans.moves.is_empty() { WAITING_INTERVAL } else { ROUND_INTERVAL })
     }
 
-    /// Reads the pages of a balancing that runs, or deletes those of one that has ended. Returns the
-    /// plans, without a balancing whose pages are lost.
+    /// Reads the pages of a balancing that runs, or deletes those of one that has ended. Returns
+    /// the plans, without a balancing whose pages are lost.
     async fn with_balance(
         &self,
         image: &MetadataImage,

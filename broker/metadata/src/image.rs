@@ -92,6 +92,8 @@ pub struct MetadataImage {
     pub restored_topics: OrdMap<Arc<str>, RestoredTopic>,
     /// The registered brokers of a version that drops the markers for deleted topics.
     pub brokers_dropping_outcomes: OrdSet<BrokerId>,
+    /// The registered brokers of a version without `BrokerRegistration::knows_moves`.
+    pub brokers_ignoring_moves: OrdSet<BrokerId>,
     pub features: FinalizedLevels,
     /// Topic names with which a new name could collide.
     pub colliding_names: CollidingNames,

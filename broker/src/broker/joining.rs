@@ -126,6 +126,7 @@ pub(crate) fn registrar(
             requires_groups: config.sasl.requires_groups(),
             keeps_outcomes: true,
             watches_disks: true,
+            knows_moves: true,
             log_dirs: registered_log_dirs(parts),
             has_bucket: config.bucket.url.is_some(),
             registered_at_ms: wall_time_ms(),

@@ -94,6 +94,15 @@ impl PartitionScan<'_> {
         let mut leaders = BTreeSet::new();
         for (number, partition) in (0_i32..).zip(&topic.partitions) {
             let Some(assignment) = finished(partition) else { continue };
+            // Its new replicas may be in sync without its uncommitted records.
+            let removes_older_leader = partition.leader.is_some_and(|id| {
+                partition.removing.contains(&id) && self.image.brokers_ignoring_moves.contains(&id)
+            });
+            if removes_older_leader
+                && !assignment.replicas.iter().all(|id| partition.isr.contains(id))
+            {
+                continue;
+            }
             let eligible_below = (self.rules)(&topic.name).eligible_below();
             let can_lead = |broker| self.image.is_electable(broker);
             let Ok(state) = reassigned_state(

@@ -59,7 +59,7 @@ pub(crate) fn handle(
         });
         let mut described = describe(dir, current.chain(futures));
         if context.connection.peer_broker.get().is_some() {
-            let spare = tagged_field(SPARE_BYTES_TAG, &dir.trash().spare_bytes().to_be_bytes());
+            let spare = tagged_field(SPARE_BYTES_TAG, &dir.reclaimable_bytes().to_be_bytes());
             described.unknown_tagged_fields.push(spare);
         }
         described

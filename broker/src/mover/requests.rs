@@ -8,7 +8,7 @@ use ottla_metadata::features::MetadataKind;
 use ottla_metadata::image::MetadataImage;
 use ottla_moves::balance::{self, Balance};
 use ottla_moves::drain::{self, NewDrain};
-use ottla_moves::requests::{BalanceSummary, MoveReply, MoveRequest, PlanReport};
+use ottla_moves::requests::{MoveReply, MoveRequest, PlanReport};
 
 use super::store::{cordon_op, plans_of};
 use super::{Mover, leftovers, log_plans};
@@ -32,101 +32,111 @@ impl From<AdminError> for Failure {
     }
 }
 
+/// What a request writes, and the parts of its reply that only it knows.
+struct Change {
+    plans: MovePlans,
+    cordon: Option<Op>,
+    reply: MoveReply,
+}
+
 impl Mover {
     /// # Errors
     /// NOT_CONTROLLER on other brokers; REQUEST_TIMED_OUT if a write has lost a race or its answer.
     pub(crate) async fn serve(&self, request: MoveRequest) -> Result<MoveReply, AdminError> {
-        match self.execute(request).await {
-            Ok(balance) => Ok(MoveReply { balance, ..self.status()? }),
-            Err(Failure::Refused(why)) => Ok(MoveReply { refusal: Some(why), ..self.status()? }),
+        let result = match request {
+            MoveRequest::Status => Ok(MoveReply::default()),
+            MoveRequest::PlanBalance => self.preview().await,
+            _ => self.change(request).await,
+        };
+        match result {
+            Ok(reply) => self.with_status(reply),
+            Err(Failure::Refused(reason)) => {
+                self.with_status(MoveReply { refusal: Some(reason), ..MoveReply::default() })
+            }
             Err(Failure::Failed(error)) => Err(error),
         }
     }
 
-    fn status(&self) -> Result<MoveReply, AdminError> {
+    fn with_status(&self, reply: MoveReply) -> Result<MoveReply, AdminError> {
         let image = self.store.image_as_controller()?;
         let (plans, progress) = (plans_of(&image), self.progress.lock().clone());
         let report = |plan: &MovePlan| PlanReport {
             plan: plan.clone(),
             moving: plans.moves.iter().filter(|moved| moved.goal == plan.goal).count(),
             progress: progress.get(&plan.goal).filter(|_| plan.is_running()).cloned(),
+            failure: self.failure.lock().clone().filter(|_| plan.is_running()),
         };
         let configured = self.dynamic.at(&image).config.throttles.planned_rate;
         Ok(MoveReply {
             plans: plans.plans.iter().map(report).collect(),
             bytes_per_second: plans.bytes_per_second().unwrap_or(configured),
             leftover_throttles: leftovers::throttles(&image),
-            ..MoveReply::default()
+
+            ..reply
         })
     }
 
-    async fn execute(&self, request: MoveRequest) -> Result<Option<BalanceSummary>, Failure> {
-        if request == MoveRequest::Status {
-            return Ok(None);
-        }
+    async fn preview(&self) -> Result<MoveReply, Failure> {
+        let _one_at_a_time = self.previewing.lock().await;
+        let balance = self.plan_balance(&*self.store.image_as_controller()?).await?;
+        Ok(MoveReply { balance: Some(balance.summary), ..MoveReply::default() })
+    }
+
+    async fn change(&self, request: MoveRequest) -> Result<MoveReply, Failure> {
         let mut memory = self.memory.lock().await;
         let image = self.store.image_as_controller()?;
         let before = plans_of(&image);
-        let (mut plans, mut cordon, mut summary) = (MovePlans::clone(&before), None, None);
+        let mut change =
+            Change { plans: MovePlans::clone(&before), cordon: None, reply: MoveReply::default() };
         match request {
-            MoveRequest::Status => {}
-            MoveRequest::Drain { bytes_per_second: Some(0), .. }
-            | MoveRequest::Balance { bytes_per_second: Some(0) } => {
-                return Err("at this rate the moves would never end".to_owned().into());
-            }
+            MoveRequest::Status | MoveRequest::PlanBalance => {}
             MoveRequest::Drain { broker, bytes_per_second } => {
-                (plans, cordon) = self.plan_drain(&image, broker, bytes_per_second).await?;
+                self.drain(&image, broker, bytes_per_second, &mut change).await?;
             }
             MoveRequest::Undrain { broker } => {
-                plans.cancel(Goal::Drain(broker), "the broker was undrained");
-                cordon = cordon_op(&image, broker, false)?;
+                change.plans.cancel(Goal::Drain(broker), "the broker was undrained");
+                change.cordon = cordon_op(&image, broker, false)?;
             }
-            MoveRequest::PlanBalance => summary = Some(self.plan_balance(&image).await?.summary),
-            MoveRequest::Balance { bytes_per_second } => match before.running_for(Goal::Balance) {
-                Some(running) => {
-                    let bytes_per_second = bytes_per_second.or(running.bytes_per_second);
-                    plans.insert(MovePlan { bytes_per_second, ..running.clone() });
-                }
-                None => {
-                    let balance = self.plan_balance(&image).await?;
-                    if !balance.summary.is_empty() {
-                        memory.is_tree_clean = false;
-                        plans.insert(self.store_balance(&image, &balance, bytes_per_second).await?);
-                    }
-                    summary = Some(balance.summary);
-                }
-            },
+            MoveRequest::Balance { bytes_per_second } => {
+                memory.is_tree_clean = false;
+                self.balance(&image, bytes_per_second, &mut change).await?;
+            }
             MoveRequest::Cancel { goal } => {
                 let goals = before.running().map(|plan| plan.goal);
                 for found in goals.filter(|found| goal.is_none_or(|goal| goal == *found)) {
-                    plans.cancel(found, "an operator asked for it");
+                    change.plans.cancel(found, "an operator asked for it");
                 }
             }
         }
         // A new plan must not show the progress of an earlier one.
         self.progress.lock().retain(|goal, _| before.running_for(*goal).is_some());
-        self.store.write(&image, &plans, cordon.into_iter().collect()).await?;
-        log_plans(&before, &plans);
-        Ok(summary)
+        self.store.write(&image, &change.plans, change.cordon.into_iter().collect()).await?;
+        log_plans(&before, &change.plans);
+        Ok(change.reply)
     }
 
-    /// The plans with the drain, and the write of its cordon. A broker that is down gets none.
-    async fn plan_drain(
+    /// A broker that is down gets no cordon.
+    async fn drain(
         &self,
         image: &MetadataImage,
         broker: BrokerId,
         bytes_per_second: Option<u64>,
-    ) -> Result<(MovePlans, Option<Op>), Failure> {
+        change: &mut Change,
+    ) -> Result<(), Failure> {
         let has_cordon = image.brokers.contains_key(&broker);
-        let mut cordon = None;
         if has_cordon {
             image.features.allows(MetadataKind::Cordons)?;
-            cordon = cordon_op(image, broker, true)?;
+            change.cordon = cordon_op(image, broker, true)?;
         }
         let survey = self.surveyor.survey(image).await?;
         let new = NewDrain { broker, bytes_per_second, has_cordon, now_ms: self.admin.time_ms() };
-        let begun = tasks::block_in_place(|| drain::begin(&survey, &plans_of(image), new));
-        Ok((begun.map_err(|reason| format!("cannot drain broker {broker}: {reason}"))?, cordon))
+        let begun = tasks::block_in_place(|| drain::begin(&survey, &change.plans, new));
+        let begun = begun.map_err(|reason| format!("cannot drain broker {broker}: {reason}"))?;
+        if begun.plans.running_for(Goal::Drain(broker)).is_some() {
+            check_rate(image, bytes_per_second)?;
+        }
+        (change.plans, change.reply.warning) = (begun.plans, begun.warning);
+        Ok(())
     }
 
     async fn plan_balance(&self, image: &MetadataImage) -> Result<Balance, Failure> {
@@ -134,23 +144,45 @@ impl Mover {
         Ok(tasks::block_in_place(|| balance::plan(&survey, &plans_of(image)))?)
     }
 
-    /// Writes the pages, and returns the plan that refers to them.
-    async fn store_balance(
+    /// Also writes the pages that a new plan refers to.
+    async fn balance(
         &self,
         image: &MetadataImage,
-        balance: &Balance,
         bytes_per_second: Option<u64>,
-    ) -> Result<MovePlan, AdminError> {
-        let Balance { summary, partitions } = balance;
-        let started_at_ms = self.admin.time_ms();
-        self.store.write_pages(image, started_at_ms, partitions).await?;
-        Ok(MovePlan {
-            goal: Goal::Balance,
-            state: PlanState::Running,
-            started_at_ms,
-            total: MoveWork { partitions: partitions.len(), bytes: summary.moved_bytes },
-            bytes_per_second,
-            has_cordon: false,
-        })
+        change: &mut Change,
+    ) -> Result<(), Failure> {
+        check_rate(image, bytes_per_second)?;
+        if let Some(running) = change.plans.running_for(Goal::Balance).cloned() {
+            let bytes_per_second = bytes_per_second.or(running.bytes_per_second);
+            change.plans.insert(MovePlan { bytes_per_second, ..running });
+            return Ok(());
+        }
+        let Balance { summary, partitions } = self.plan_balance(image).await?;
+        if !summary.is_empty() {
+            let started_at_ms = self.admin.time_ms();
+            self.store.write_pages(image, started_at_ms, &partitions).await?;
+            change.plans.insert(MovePlan {
+                goal: Goal::Balance,
+                state: PlanState::Running,
+                started_at_ms,
+                total: MoveWork { partitions: partitions.len(), bytes: summary.moved_bytes },
+                bytes_per_second,
+                has_cordon: false,
+            });
+        }
+        change.reply.balance = Some(summary);
+        Ok(())
+    }
+}
+
+/// Checks that all brokers can move replicas at this rate.
+fn check_rate(image: &MetadataImage, bytes_per_second: Option<u64>) -> Result<(), String> {
+    match (image.brokers_ignoring_moves.get_min(), bytes_per_second) {
+        (Some(id), _) => Err(format!(
+            "broker {id} is of an earlier version, which would not limit the rate; finish the \
+             upgrade, or use \"ottla topics reassign\""
+        )),
+        (None, Some(0)) => Err("at this rate the moves would never end".to_owned()),
+        (None, _) => Ok(()),
     }
 }

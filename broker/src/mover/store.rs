@@ -116,6 +116,10 @@ impl PlanStore {
                 Ok(())
             }
             Err(error) if is_lost_race(&error) => Err(outdated()),
+            Err(error) if error.refusal().is_some() => Err(AdminError::new(
+                ErrorCode::UnknownServerError,
+                format!("The coordinators refuse the write: {error}"),
+            )),
             Err(error) => Err(error.into()),
         }
     }

@@ -36,7 +36,7 @@ use super::log_dir_moves::{LogDirMoves, RateSource};
 use super::partition::mirroring::Intake;
 use super::partition::{Lease, Partition, PartitionParts, Shared};
 use super::rules::leadership::succession::Successor;
-use super::rules::ownership::{Ownership, ownership};
+use super::rules::ownership::{Ownership, is_abandoned_copy, ownership};
 use super::rules::settings::{PartitionSettings, log_config};
 use super::throttle::Throttles;
 use super::unified_log::remote::Remote;
@@ -554,6 +554,11 @@ impl ReplicaManager {
                 Some(partition) if is_replica => Some(partition),
                 Some(partition) => {
                     self.retire(&partition);
+                    let earlier = before.and_then(|before| before.topic.partition(number));
+                    let is_abandoned = |old| is_abandoned_copy(image, self.broker_id, old, placed);
+                    if !is_flawed && earlier.is_some_and(is_abandoned) {
+                        self.drop_reassigned(partition.topic_partition(), placed);
+                    }
                     None
                 }
                 None => opened

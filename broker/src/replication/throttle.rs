@@ -61,7 +61,8 @@ impl Throttle {
 pub(crate) struct CopiedRecords {
     pub offsets: Range<i64>,
     pub bytes: u64,
-    pub high_watermark: i64,
+    /// The end of the leader's log; for a follower, which does not know that, the high watermark.
+    pub leader_end: i64,
 }
 
 /// The progress of a planned move, as its leader or its new replica sees it.
@@ -78,7 +79,7 @@ impl MoveProgress {
     /// Returns the part of the bytes that has lowered the lag.
     fn gain(&mut self, copied: &CopiedRecords) -> u64 {
         let count = copied.offsets.end.saturating_sub(copied.offsets.start).max(1);
-        let lag = copied.high_watermark.saturating_sub(copied.offsets.end).max(0);
+        let lag = copied.leader_end.saturating_sub(copied.offsets.end).max(0);
         let gained = (self.least_lag - lag).clamp(0, count);
         self.least_lag = self.least_lag.min(lag);
         self.is_gaining = gained > 0 && lag > 0;
@@ -160,7 +161,7 @@ impl Bandwidth {
 
     pub(crate) fn charge(&self, replica: &Throttled, follower: BrokerId, copied: &CopiedRecords) {
         let mut state = replica.state.lock();
-        if state.is_listed && (self.charges_last || copied.offsets.end < copied.high_watermark) {
+        if state.is_listed && (self.charges_last || copied.offsets.end < copied.leader_end) {
             self.listed.count(copied.bytes);
         }
         if let Some(moved) = &mut state.planned
@@ -236,8 +237,8 @@ mod tests {
         let bandwidth = Bandwidth { listed: throttle(), planned: throttle(), charges_last: true };
         let (replica, new, other) = (Throttled::default(), BrokerId(4), BrokerId(2));
         replica.set(false, Some(new));
-        let wait_ms = |follower, offsets, high_watermark| {
-            let copied = CopiedRecords { offsets, bytes: 100, high_watermark };
+        let wait_ms = |follower, offsets, leader_end| {
+            let copied = CopiedRecords { offsets, bytes: 100, leader_end };
             bandwidth.charge(&replica, follower, &copied);
             bandwidth.wait(&replica, follower).as_millis()
         };

@@ -137,7 +137,7 @@ impl Balance {
     }
 }
 
-/// Adds the rest of a plan. Returns how many of its partitions somebody has moved elsewhere.
+/// Adds the rest of a plan. Returns how many of its partitions cannot reach their places any more.
 pub(crate) fn enqueue<'a>(
     survey: &'a Survey,
     planned: &[PlannedPartition],
@@ -149,7 +149,11 @@ pub(crate) fn enqueue<'a>(
         let Some(partition) = survey.partition(*partition) else { continue };
         let replicas = &partition.replicas;
         let is_planned = |id| before.contains(id) || after.contains(id);
-        if replicas.len() != after.len() || !replicas.iter().all(is_planned) {
+        let is_possible = |id| replicas.contains(id) || survey.brokers.contains_key(id);
+        if replicas.len() != after.len()
+            || !after.iter().all(is_possible)
+            || !replicas.iter().all(is_planned)
+        {
             elsewhere += 1;
             continue;
         }
@@ -176,7 +180,7 @@ pub(crate) fn enqueue<'a>(
                 obstacles.add(Obstacle::Unavailable(to), partition);
                 break;
             }
-            let Some(disk) = loads.reserve(to, partition.bytes.unwrap_or(0)) else {
+            let Some(disk) = loads.reserve(to, partition) else {
                 obstacles.full.insert(to);
                 obstacles.add(Obstacle::NoRoom, partition);
                 break;

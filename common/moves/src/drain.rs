@@ -8,7 +8,7 @@ use ottla_common::cluster_tree::{Goal, MovePlan, MovePlans, PlanState};
 use ottla_common::types::BrokerId;
 
 use crate::load::{BrokerLoad, Loads};
-use crate::obstacles::{Obstacle, Obstacles};
+use crate::obstacles::{Obstacle, Obstacles, names};
 use crate::queue::{Queue, ReadyMove};
 use crate::survey::{Availability, Survey, SurveyedPartition};
 
@@ -21,11 +21,17 @@ pub struct NewDrain {
     pub now_ms: i64,
 }
 
+#[derive(Debug)]
+pub struct BegunDrain {
+    pub plans: MovePlans,
+    pub warning: Option<String>,
+}
+
 /// Returns the plans with this drain, if the broker has replicas. One that runs already continues.
 ///
 /// # Errors
 /// Why the drain could not end, or would keep another one from ending.
-pub fn begin(survey: &Survey, before: &MovePlans, new: NewDrain) -> Result<MovePlans, String> {
+pub fn begin(survey: &Survey, before: &MovePlans, new: NewDrain) -> Result<BegunDrain, String> {
     let NewDrain { broker, bytes_per_second, has_cordon, now_ms } = new;
     let goal = Goal::Drain(broker);
     let running = before.running_for(goal);
@@ -41,10 +47,9 @@ pub fn begin(survey: &Survey, before: &MovePlans, new: NewDrain) -> Result<MoveP
     plans.insert(plan.clone());
     let loads = Loads::new(survey, &plans.moves);
     let drained = drained_brokers(&plans);
-    let candidates = loads.brokers.iter().filter(|(id, load)| is_candidate(**id, load, &drained));
-    plans.racks = candidates.filter_map(|(_, load)| load.broker.rack.clone()).collect();
+    plans.racks = usable_racks(&loads, before, &drained);
     if running.is_some() {
-        return Ok(plans);
+        return Ok(BegunDrain { plans, warning: None });
     }
     let [mut without, mut with] = [before, &plans].map(|plans| {
         let mut queue = Queue::new(plans);
@@ -59,7 +64,7 @@ pub fn begin(survey: &Survey, before: &MovePlans, new: NewDrain) -> Result<MoveP
     plan.total = with.of(goal).work;
     let has_work = plan.total.partitions > 0;
     if !has_work {
-        plans = before.clone();
+        plans.plans.clone_from(&before.plans);
     }
     if has_work || survey.broker(broker).takes_replicas() {
         plans.cancel(Goal::Balance, format!("{goal} has taken its place"));
@@ -67,7 +72,31 @@ pub fn begin(survey: &Survey, before: &MovePlans, new: NewDrain) -> Result<MoveP
     if has_work {
         plans.insert(plan);
     }
-    Ok(plans)
+    let losing = &with.of(goal).losing_rack;
+    let warning = (!losing.is_empty()).then(|| {
+        format!(
+            "{} will be in fewer racks, since no other rack has a running broker for them; \"ottla \
+             cluster balance\" spreads them again once one has",
+            names(losing)
+        )
+    });
+    Ok(BegunDrain { plans, warning })
+}
+
+/// The racks that take replicas, and those that a running drain is waiting for.
+fn usable_racks(
+    loads: &Loads<'_>,
+    before: &MovePlans,
+    drained: &BTreeSet<BrokerId>,
+) -> BTreeSet<String> {
+    let is_draining = !drained_brokers(before).is_empty();
+    let racks = loads.brokers.iter().filter_map(|(id, load)| {
+        let rack = load.broker.rack.as_ref()?;
+        let may_return = !load.broker.is_cordoned && !drained.contains(id);
+        let is_awaited = is_draining && may_return && before.racks.contains(rack);
+        (is_awaited || is_candidate(*id, load, drained)).then(|| rack.clone())
+    });
+    racks.collect()
 }
 
 pub(crate) fn drained_brokers(plans: &MovePlans) -> BTreeSet<BrokerId> {
@@ -121,8 +150,16 @@ pub(crate) fn enqueue<'a>(
             remainder.work.bytes += bytes;
             let vacancy = Vacancy { partition, from, staying: &staying };
             if let Some(to) = drains.replacement(&vacancy, loads, &mut remainder.obstacles)
-                && let Some(disk) = loads.reserve(to, bytes)
+                && let Some(disk) = loads.reserve(to, partition)
             {
+                let is_shared = |id| {
+                    survey.rack(id).is_some_and(|rack| {
+                        staying.iter().any(|other| survey.rack(*other) == Some(rack))
+                    })
+                };
+                remainder
+                    .losing_rack
+                    .extend((is_shared(to) && !is_shared(from)).then_some(partition));
                 staying.push(to);
                 queue.offer(ReadyMove { goal, partition, from, to, disk });
             }
@@ -173,10 +210,12 @@ impl Drains<'_> {
                 return None;
             }
         }
-        let bytes = partition.bytes.unwrap_or(0);
         let best = (candidates.iter())
-            .filter(|(_, load)| load.broker.takes_replicas() && load.fits(bytes))
-            .min_by_key(|(_, load)| (is_in(load, &used), is_in(load, &used_now), load.replicas));
+            .filter(|(_, load)| load.broker.takes_replicas() && load.place_for(partition).is_some())
+            .min_by_key(|(id, load)| {
+                let shares_rack = (is_in(load, &used), is_in(load, &used_now));
+                (shares_rack, load.has_stall, partition.missing_on(**id), load.replicas)
+            });
         if let Some((id, _)) = best {
             return Some(**id);
         }

@@ -16,3 +16,5 @@ pub mod requests;
 pub mod round;
 pub mod stalls;
 pub mod survey;
+#[cfg(test)]
+mod tests;

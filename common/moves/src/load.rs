@@ -12,14 +12,17 @@ use crate::survey::{Disk, Survey, SurveyedBroker, SurveyedPartition};
 /// Replicas that leave a disk count until they are gone, so moves fit in any order.
 #[derive(Clone, Debug)]
 pub(crate) struct BrokerLoad<'a> {
+    id: BrokerId,
     pub broker: &'a SurveyedBroker,
+    /// Whether a move to it is stalled.
+    pub has_stall: bool,
     pub replicas: usize,
     /// The bytes that have yet to arrive, by disk.
     incoming: Vec<i64>,
     max_percent: i64,
 }
 
-impl<'a> BrokerLoad<'a> {
+impl BrokerLoad<'_> {
     /// The index and the room of each disk that is not cordoned.
     pub(crate) fn rooms(&self) -> impl Iterator<Item = (usize, i64)> {
         let disks = self.broker.disks.iter().zip(&self.incoming).enumerate();
@@ -31,16 +34,15 @@ impl<'a> BrokerLoad<'a> {
         self.rooms().max_by_key(|(_, room)| *room)
     }
 
-    pub(crate) fn fits(&self, bytes: i64) -> bool {
-        self.roomiest().is_some_and(|(_, room)| bytes + REPLICA_OVERHEAD_BYTES <= room)
-    }
-
-    /// Adds a replica to the disk with the most room, if it fits.
-    pub(crate) fn reserve(&mut self, bytes: i64) -> Option<&'a Disk> {
-        let (index, _) = self.roomiest().filter(|_| self.fits(bytes))?;
-        self.replicas += 1;
-        *self.incoming.get_mut(index)? += bytes + REPLICA_OVERHEAD_BYTES;
-        self.broker.disks.get(index)
+    /// The disk for a new replica and the space that it needs there, if it fits. A broker continues
+    /// a log that it still has.
+    pub(crate) fn place_for(&self, partition: &SurveyedPartition) -> Option<(usize, i64)> {
+        let (index, room) = match partition.copy_on(self.id) {
+            Some(copy) => self.rooms().find(|(index, _)| *index == copy.disk)?,
+            None => self.roomiest()?,
+        };
+        let needed = partition.missing_on(self.id) + REPLICA_OVERHEAD_BYTES;
+        (needed <= room || partition.complete.contains(&self.id)).then_some((index, needed))
     }
 
     fn disk_at(&self, log_dir: &str) -> Option<usize> {
@@ -59,7 +61,17 @@ impl<'a> Loads<'a> {
         let max_percent = survey.limits.disk_max_percent;
         let brokers = survey.brokers.iter().map(|(id, broker)| {
             let incoming = vec![0; broker.disks.len()];
-            (*id, BrokerLoad { broker, replicas: 0, incoming, max_percent })
+            (
+                *id,
+                BrokerLoad {
+                    id: *id,
+                    broker,
+                    has_stall: false,
+                    replicas: 0,
+                    incoming,
+                    max_percent,
+                },
+            )
         });
         let mut brokers: BTreeMap<_, _> = brokers.collect();
         let chosen: BTreeMap<_, _> =
@@ -82,8 +94,17 @@ impl<'a> Loads<'a> {
         Self { brokers, max_percent }
     }
 
-    pub(crate) fn reserve(&mut self, broker: BrokerId, bytes: i64) -> Option<&'a Disk> {
-        self.brokers.get_mut(&broker)?.reserve(bytes)
+    /// Adds a new replica to a broker, if it fits.
+    pub(crate) fn reserve(
+        &mut self,
+        broker: BrokerId,
+        partition: &SurveyedPartition,
+    ) -> Option<&'a Disk> {
+        let load = self.brokers.get_mut(&broker)?;
+        let (index, needed) = load.place_for(partition)?;
+        load.replicas += 1;
+        *load.incoming.get_mut(index)? += needed;
+        load.broker.disks.get(index)
     }
 
     /// Takes a move off its disk if that would end clearly above the limit. Returns whether it did.

@@ -67,8 +67,8 @@ impl<'a> Obstacles<'a> {
                  the replicas"
             ),
             Obstacle::RackAway(rack) => format!(
-                "no broker of rack {rack} can take {names}; start one, or request the drain again \
-                 to use the other racks"
+                "no broker of rack {rack} can take {names}; start one, or cancel all drains and \
+                 request them again to use the other racks"
             ),
             Obstacle::Unavailable(id) => {
                 let state = match loads.brokers.get(id).map(|load| load.broker.availability) {

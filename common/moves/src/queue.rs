@@ -33,6 +33,8 @@ pub(crate) struct Remainder<'a> {
     /// Includes the moves in progress.
     pub work: MoveWork,
     pub obstacles: Obstacles<'a>,
+    /// The partitions that will be in fewer racks.
+    pub losing_rack: Vec<&'a SurveyedPartition>,
 }
 
 #[derive(Debug, Default)]

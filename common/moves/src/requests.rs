@@ -47,6 +47,7 @@ pub struct MoveReply {
     pub balance: Option<BalanceSummary>,
     /// Why the cluster's state does not allow the request. Nothing was changed.
     pub refusal: Option<String>,
+    pub warning: Option<String>,
 }
 
 impl MoveReply {
@@ -62,6 +63,8 @@ pub struct PlanReport {
     pub moving: usize,
     /// Of a running plan, once this controller has measured it.
     pub progress: Option<PlanProgress>,
+    /// Why the controller's rounds keep failing.
+    pub failure: Option<String>,
 }
 
 impl PlanReport {
@@ -71,7 +74,10 @@ impl PlanReport {
     }
 
     pub fn obstacles(&self) -> &[String] {
-        self.progress.as_ref().map_or(&[], |progress| &progress.obstacles)
+        match (&self.failure, &self.progress) {
+            (None, Some(progress)) => &progress.obstacles,
+            (failure, _) => failure.as_slice(),
+        }
     }
 }
 

@@ -98,7 +98,8 @@ impl<'a> Decision<'a> {
         }
         for id in drain::drained_brokers(plans) {
             let had_cordon = plans.running_for(Goal::Drain(id)).is_some_and(|plan| plan.has_cordon);
-            if had_cordon && !self.survey.broker(id).is_cordoned {
+            if had_cordon && self.survey.brokers.get(&id).is_some_and(|broker| !broker.is_cordoned)
+            {
                 plans.cancel(Goal::Drain(id), "the broker accepts new replicas again");
             }
         }
@@ -136,26 +137,28 @@ impl<'a> Decision<'a> {
                 obstacles.add(Obstacle::Unavailable(moved.to), partition);
             } else if is_stalled {
                 obstacles.add(Obstacle::Stalled(moved.to), partition);
+                loads.brokers.entry(moved.to).and_modify(|load| load.has_stall = true);
             }
             self.round.plans.moves.push(moved);
         }
         self.round.plans.moves.reverse();
     }
 
-    /// Stalled moves have no weight, so that they do not hold up the others.
+    /// Stalled moves weigh as little as possible, so that they do not hold up the others.
     fn start_moves(&mut self, queue: &Queue<'_>) {
         let rate =
             self.round.plans.bytes_per_second().unwrap_or(self.survey.limits.bytes_per_second);
         let window =
             i64::try_from(rate).unwrap_or(i64::MAX).clamp(MOVES_PER_BROKER_MAX, WINDOW_BYTES_MAX);
+        let least = (window - 1) / MOVES_PER_BROKER_MAX + 1;
         let weight = |partition: &SurveyedPartition| {
-            let least = (window - 1) / MOVES_PER_BROKER_MAX + 1;
             partition.bytes.unwrap_or(window).clamp(least, window / MOVES_PER_BROKER_MIN)
         };
         let mut weights: BTreeMap<BrokerId, i64> = BTreeMap::new();
-        for moved in self.round.plans.moves.iter().filter(|moved| !self.stalls.contains(moved)) {
-            let partition = self.survey.partition(moved.partition);
-            *weights.entry(moved.to).or_default() += partition.map_or(0, weight);
+        for moved in &self.round.plans.moves {
+            let partition =
+                self.survey.partition(moved.partition).filter(|_| !self.stalls.contains(moved));
+            *weights.entry(moved.to).or_default() += partition.map_or(least, weight);
         }
         for ready in &queue.ready {
             // A move that has to wait counts too: less urgent ones must not keep taking its place.
@@ -173,10 +176,13 @@ impl<'a> Decision<'a> {
         }
     }
 
-    /// Returns false if the round's write has no room for it.
+    /// Returns false if the round's write has no room for it, or if the plans were edited by hand
+    /// and name a partition or a replica twice.
     fn reassign(&mut self, partition: PartitionKey, replicas: Vec<BrokerId>) -> bool {
         let is_new = !self.topics.contains(&partition.0);
-        if self.round.reassignments.len() >= MOVES_MAX
+        if self.round.reassignments.contains_key(&partition)
+            || BTreeSet::from_iter(&replicas).len() < replicas.len()
+            || self.round.reassignments.len() >= MOVES_MAX
             || (is_new && self.written >= WRITTEN_PARTITIONS_MAX)
         {
             return false;
@@ -184,8 +190,7 @@ impl<'a> Decision<'a> {
         if self.topics.insert(partition.0) {
             self.written += self.survey.topic(partition.0).len();
         }
-        let earlier = self.round.reassignments.insert(partition, replicas);
-        assert!(earlier.is_none(), "one round reassigns {partition:?} twice");
+        self.round.reassignments.insert(partition, replicas);
         true
     }
 
@@ -193,7 +198,9 @@ impl<'a> Decision<'a> {
         let Round { plans, elections, .. } = &mut self.round;
         if elsewhere > 0 {
             let partitions = count_of(elsewhere, "partition");
-            let reason = format!("another reassignment has moved {partitions}");
+            let reason = format!(
+                "another reassignment or a removed broker affects {partitions} of its plan"
+            );
             return plans.cancel(Goal::Balance, reason);
         }
         let due = self.survey.partitions.iter().filter(|partition| partition.needs_election);

@@ -75,7 +75,7 @@ pub struct SurveyedPartition {
     pub needs_election: bool,
     /// The largest of the complete replicas; `None` if none was measured.
     pub bytes: Option<i64>,
-    /// The logs of the other replicas, as far as they exist and were measured.
+    /// Its other logs, as far as they were measured: replicas that are behind, and former ones.
     pub partial: Vec<PartialCopy>,
 }
 

@@ -1,5 +1,5 @@
-//! Proposes a reassignment that spreads topics over chosen brokers. This file reads the cluster, and
-//! the controller's planner decides.
+//! Proposes a reassignment that spreads topics over chosen brokers. This file reads the cluster,
+//! and the controller's planner decides.
 
 use std::collections::BTreeMap;
 

@@ -36,7 +36,7 @@ pub const MIRROR_PEER_TAG: u32 = 10_201;
 pub const BUCKET_TAG: u32 = 10_470;
 
 // DescribeLogDirs response.
-/// In each directory, for brokers: the bytes of spare copies in its trash, as a `u64`.
+/// In each directory, for brokers: the bytes of spare copies and removed files, as a `u64`.
 pub const SPARE_BYTES_TAG: u32 = 10_000;
 
 // DeleteTopics.

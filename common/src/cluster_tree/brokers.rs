@@ -58,6 +58,9 @@ pub struct BrokerRegistration {
     pub keeps_outcomes: bool,
     /// Whether it writes a [`DiskReport`](super::DiskReport), and heeds those of others.
     pub watches_disks: bool,
+    /// Whether it throttles the moves in [`MovePlans`](super::MovePlans), and as a leader lets a
+    /// new replica join only with the uncommitted records.
+    pub knows_moves: bool,
     pub log_dirs: RegisteredLogDirs,
     /// Whether it has a bucket. A broker without one cannot serve evicted records.
     pub has_bucket: bool,
@@ -133,6 +136,8 @@ struct BrokerJson {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     watches_disks: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    knows_moves: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     has_bucket: bool,
     #[serde(default, skip_serializing_if = "RegisteredLogDirs::is_empty")]
     log_dirs: RegisteredLogDirs,
@@ -174,6 +179,7 @@ impl BrokerRegistration {
             requires_groups: self.requires_groups,
             keeps_outcomes: self.keeps_outcomes,
             watches_disks: self.watches_disks,
+            knows_moves: self.knows_moves,
             has_bucket: self.has_bucket,
             log_dirs: self.log_dirs.clone(),
         })
@@ -200,6 +206,7 @@ impl BrokerRegistration {
             requires_groups: json.requires_groups,
             keeps_outcomes: json.keeps_outcomes,
             watches_disks: json.watches_disks,
+            knows_moves: json.knows_moves,
             has_bucket: json.has_bucket,
             log_dirs: json.log_dirs,
         })

@@ -93,7 +93,7 @@ pub struct MovePlans {
     /// Those that run, and the last ones that have ended. The oldest comes first.
     pub plans: Vec<MovePlan>,
     pub moves: Vec<ReplicaMove>,
-    /// The racks that took replicas when the last drain was requested. Drains wait for them, so
+    /// The racks that took replicas when the running drains began. Drains wait for them, so
     /// that a restart does not leave a partition in fewer racks.
     pub racks: BTreeSet<String>,
 }

@@ -19,6 +19,7 @@ fn a_broker_registration_has_kafkas_json() {
         requires_groups: false,
         keeps_outcomes: false,
         watches_disks: false,
+        knows_moves: false,
         has_bucket: false,
         log_dirs: RegisteredLogDirs::default(),
         endpoints: vec![

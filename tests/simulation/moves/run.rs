@@ -145,7 +145,7 @@ impl<'a> Run<'a> {
     fn drain(&mut self, broker: BrokerId) -> Result<(), String> {
         let has_cordon = self.cluster.brokers[index(broker)].is_up;
         let new = NewDrain { broker, bytes_per_second: None, has_cordon, now_ms: 0 };
-        self.plans = drain::begin(&self.cluster.survey(), &self.plans, new)?;
+        self.plans = drain::begin(&self.cluster.survey(), &self.plans, new)?.plans;
         self.cluster.brokers[index(broker)].is_cordoned |= has_cordon;
         Ok(())
     }

@@ -263,6 +263,11 @@ impl ImageBuilder {
             true => self.image.brokers_dropping_outcomes.remove(&id),
             false => self.image.brokers_dropping_outcomes.insert(id),
         };
+        if registration.knows_moves {
+            self.image.brokers_ignoring_moves.remove(&id);
+        } else {
+            self.image.brokers_ignoring_moves.insert(id);
+        }
         let broker = BrokerImage {
             id,
             broker_epoch: BrokerEpoch(stat.czxid.0),
@@ -399,6 +404,7 @@ impl ImageBuilder {
                 self.image.mirrors.unaware_brokers.remove(&id);
                 self.image.brokers_dropping_outcomes.remove(&id);
                 self.image.remote.brokers_without.remove(&id);
+                self.image.brokers_ignoring_moves.remove(&id);
                 self.image.features.broker_removed(id);
                 self.image.set_membership_support(id, None);
                 self.delta.brokers = true;

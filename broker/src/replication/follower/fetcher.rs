@@ -402,7 +402,7 @@ impl Fetcher {
         let Some(start) = throttled_from else { return };
         let (bandwidth, own_id) = (&self.fetching.throttles.follower, self.fetching.peers.own_id());
         let end = partition.log().log_end_offset();
-        let copied = CopiedRecords { offsets: start..end, bytes: size, high_watermark };
+        let copied = CopiedRecords { offsets: start..end, bytes: size, leader_end: high_watermark };
         bandwidth.charge(throttled, own_id, &copied);
         // A replica that has reached the high watermark counts as in sync, and is not throttled.
         if end < high_watermark {

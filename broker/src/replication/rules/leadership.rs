@@ -201,6 +201,8 @@ pub struct Leadership {
     leader_epoch: i32,
     epoch_start_offset: i64,
     replicas: Vec<BrokerId>,
+    /// Those that a reassignment is adding.
+    adding: Vec<BrokerId>,
     record: Record,
     change: Change,
     followers: BTreeMap<BrokerId, Follower>,
@@ -229,6 +231,7 @@ impl Leadership {
             leader_epoch: state.leader_epoch,
             epoch_start_offset: beginning.epoch_start_offset,
             replicas: state.replicas.clone(),
+            adding: state.adding.clone(),
             record: Record::of(state),
             change: Change::None,
             followers: BTreeMap::new(),
@@ -296,6 +299,7 @@ impl Leadership {
     pub fn update(&mut self, state: &PartitionImage) -> Vec<BrokerId> {
         let mut taken_out = Vec::new();
         self.replicas.clone_from(&state.replicas);
+        self.adding.clone_from(&state.adding);
         self.followers.retain(|broker, _| state.replicas.contains(broker));
         if state.state_version > self.record.version {
             let own = match &self.change {
@@ -443,7 +447,10 @@ impl Leadership {
         }
         self.update_awaited(round);
         let leaving = self.lagging(round, own, settings.durability);
-        let caught_up = |id: &BrokerId| self.should_join(*id, settings.durability);
+        let caught_up = |id: &BrokerId| {
+            self.should_join(*id, settings.durability)
+                && !self.lacks_uncommitted(*id, own, settings, round.now_ms)
+        };
         let known = self.replicas.iter().copied().filter(caught_up);
         let registrations =
             known.filter_map(|id| Some((id, self.followers.get(&id)?.broker_epoch)));

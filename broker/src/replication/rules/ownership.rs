@@ -60,6 +60,21 @@ pub(crate) fn ownership(
     }
 }
 
+/// Whether a reassignment to this broker was cancelled before its copy was in sync. Such a log
+/// does not wait for all replicas to be in sync, since the partition has never relied on it.
+pub(crate) fn is_abandoned_copy(
+    image: &MetadataImage,
+    broker_id: BrokerId,
+    before: &PartitionImage,
+    now: &PartitionImage,
+) -> bool {
+    let lists = [&before.isr, &before.elr, &now.isr, &now.elr, &now.replicas];
+    before.adding.contains(&broker_id)
+        && !lists.iter().any(|list| list.contains(&broker_id))
+        && before.leader == now.leader
+        && has_live_leader(image, now)
+}
+
 /// Whether the leader is registered, and has been since its election.
 fn has_live_leader(image: &MetadataImage, partition: &PartitionImage) -> bool {
     let leader = partition.leader.and_then(|leader| image.brokers.get(&leader));

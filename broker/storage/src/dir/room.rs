@@ -42,18 +42,22 @@ impl LogDir {
         }
     }
 
+    /// The used bytes that become free before the disk fills: spare replicas, and removed files.
+    pub fn reclaimable_bytes(&self) -> u64 {
+        self.trash().spare_bytes() + self.file_system().background().removed_bytes()
+    }
+
     pub(crate) fn free_spare_replicas(&self) {
         let spare = self.trash().spare_bytes();
         let Some((total, free)) = (spare > 0).then(|| self.volume_bytes()).flatten() else {
             return;
         };
-        let mut lacking = (total / SPARE_SHARE).saturating_sub(free);
+        let removed = self.file_system().background().removed_bytes();
+        let mut lacking = (total / SPARE_SHARE).saturating_sub(free + removed);
         while lacking > 0
             && spare >= total / NEGLIGIBLE_SHARE
             && let Some(freed) = self.trash().free_spare()
         {
-            // Moves count on this space, and the next check must see it.
-            self.file_system().background().free_all();
             lacking = lacking.saturating_sub(freed);
         }
     }

@@ -44,6 +44,8 @@ pub(crate) struct BackgroundWork {
     has_spare_time: AtomicBool,
     /// Held during a step that frees blocks. Taken before `work`.
     removals: Mutex<Removals>,
+    /// Their size, for readers that must not wait for a step.
+    removed_bytes: AtomicU64,
 }
 
 impl BackgroundWork {
@@ -67,6 +69,7 @@ impl BackgroundWork {
         let mut removals = self.removals.lock();
         if self.work.lock().is_running {
             removals.push(file);
+            self.removed_bytes.store(removals.bytes(), Relaxed);
             self.work.lock().has_removals = true;
             self.changed.notify_one();
         }
@@ -74,7 +77,14 @@ impl BackgroundWork {
 
     /// Frees the blocks of all removed files now, because the disk needs the space.
     pub(crate) fn free_all(&self) {
-        self.removals.lock().clear();
+        let mut removals = self.removals.lock();
+        removals.clear();
+        self.removed_bytes.store(0, Relaxed);
+    }
+
+    /// What removed files still take.
+    pub(crate) fn removed_bytes(&self) -> u64 {
+        self.removed_bytes.load(Relaxed)
     }
 
     /// How many removed files still have blocks; `None` without the thread.
@@ -113,6 +123,7 @@ impl BackgroundWork {
             self.write_back(&mut credit);
             let mut removals = self.removals.lock();
             removals.step(&activity.calls, counted_bytes);
+            self.removed_bytes.store(removals.bytes(), Relaxed);
             self.work.lock().has_removals = !removals.is_empty();
         }
     }

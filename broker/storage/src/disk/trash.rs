@@ -124,7 +124,7 @@ impl Trash {
     }
 
     /// The bytes of the copies whose partitions are served from other logs.
-    pub fn spare_bytes(&self) -> u64 {
+    pub(crate) fn spare_bytes(&self) -> u64 {
         let state = self.state.lock();
         state.entries.values().filter(|entry| entry.is_spare).map(|entry| entry.bytes).sum()
     }

@@ -72,8 +72,8 @@ async fn alter(
     results.into_iter().try_for_each(|(_, result)| result)
 }
 
-/// Changes the configs of these brokers, or of all, as far as they are running: only a broker itself
-/// takes its configs. Returns the running brokers.
+/// Changes the configs of these brokers, or of all, as far as they are running: only a broker
+/// itself takes its configs. Returns the running brokers.
 async fn alter_brokers(
     admin: &Admin,
     only: Option<&BTreeSet<BrokerId>>,

@@ -112,6 +112,7 @@ async fn a_drain_takes_no_disk_past_the_limit() {
     assert_eq!(site.operator.state_of_first(&site.brokers).await, "up");
 
     site.must("configs set broker default cluster.moves.disk.max.percent=85").await;
+    until(&site.brokers, |image| !image.default_broker_overrides().is_empty()).await;
     site.must("cluster drain 1 --no-wait --throttle 1").await;
     site.until_replicas("orders", &[2, 1]).await;
     disk.0.store(100 * MB, Ordering::Relaxed);
@@ -184,6 +185,12 @@ async fn replicas_leave_dead_brokers_and_a_forgotten_throttle_is_named() -> io::
     site.stop(3).await;
     let unanswered = client.while_running::<()>(BrokerId(2), std::future::pending()).await;
     assert!(matches!(unanswered, Err(ClientError::UnknownBroker { broker: 2 })));
+
+    site.must("cluster drain 2 --no-wait --throttle 1").await;
+    site.until_replicas("orders", &[1, 4, 3, 2]).await;
+    site.must("cluster undrain 2").await;
+    site.until_replicas("orders", &[1, 2, 3]).await;
+    assert!(!site.brokers.folder(4).join("0/orders-0").exists(), "the partial copy stays");
 
     let plan = tempfile::NamedTempFile::new()?;
     let text = r#"{"version":1,"partitions":[{"topic":"other","partition":0,"replicas":[1,4,3]}]}"#;

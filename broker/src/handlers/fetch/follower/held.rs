@@ -119,7 +119,7 @@ impl HeldFetch {
                     let copied = CopiedRecords {
                         offsets: position.fetch_offset..read.next_offset,
                         bytes: read.records.len() as u64,
-                        high_watermark: read.high_watermark,
+                        leader_end: partition.log().log_end_offset(),
                     };
                     self.bandwidth().charge(replica, follower, &copied);
                 }

@@ -6,7 +6,7 @@
 
 use ottla_common::types::BrokerId;
 
-use super::{Follower, IsrRound, Leadership};
+use super::{Ends, Follower, IsrRound, Leadership, PartitionSettings};
 
 /// A replica keeps up if it has everything that the leader had this long ago.
 const LAG_MAX_MS: u64 = 250;
@@ -17,6 +17,9 @@ pub(crate) const AWAITED_MAX_MS: u64 = LAG_MAX_MS + 50;
 /// Waits for one replica begin at least this far apart, so those that fail delay few commits.
 pub(super) const AWAITED_EVERY_MS: u64 = 3_000;
 
+/// How far a new replica may be behind the leader's end when it joins an ISR that cannot commit.
+const NEW_REPLICA_LAG_MAX_MS: u64 = 1_000;
+
 impl Follower {
     fn is_worth_a_wait(&self, now_ms: u64) -> bool {
         let keeps_up = self.caught_up_at_ms.is_some_and(|at_ms| now_ms <= at_ms + LAG_MAX_MS);
@@ -25,6 +28,27 @@ impl Follower {
 }
 
 impl Leadership {
+    /// Whether a new replica has to copy more than the high watermark asks for. While that stands
+    /// still, any number of records with `acks=1` may lie beyond it, and the replica's joining may
+    /// complete a reassignment that removes their only copy.
+    pub(super) fn lacks_uncommitted(
+        &self,
+        id: BrokerId,
+        own: Ends,
+        settings: PartitionSettings,
+        now_ms: u64,
+    ) -> bool {
+        let keeps_up = |known: &Follower| {
+            known.ends.log_end_offset >= own.log_end_offset
+                || known
+                    .caught_up_at_ms
+                    .is_some_and(|at_ms| now_ms <= at_ms + NEW_REPLICA_LAG_MAX_MS)
+        };
+        self.adding.contains(&id)
+            && !self.commits(settings)
+            && !self.followers.get(&id).is_some_and(keeps_up)
+    }
+
     /// Whether the next [`Leadership::propose`] may begin to wait for this replica.
     pub(crate) fn should_await(&self, broker_id: BrokerId, now_ms: u64) -> bool {
         let is_ready = |known: &Follower| known.is_worth_a_wait(now_ms);

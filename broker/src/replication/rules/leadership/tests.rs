@@ -82,6 +82,18 @@ fn the_high_watermark_stands_still_below_min_insync() {
 }
 
 #[test]
+fn a_new_replica_copies_what_lies_beyond_a_standing_high_watermark_before_it_joins() {
+    let mut leadership = led_by_one(&[1]);
+    leadership.update(&PartitionImage { adding: ids(&[3]), ..state(&[1], 0) });
+    fetch(&mut leadership, 3, 10, 500, 0);
+    assert_eq!(propose(&mut leadership, 500, 0), None);
+    fetch(&mut leadership, 3, 500, 900, 5000);
+    assert_eq!(propose(&mut leadership, 900, 5000), None, "that was the end 5 s ago");
+    fetch(&mut leadership, 3, 900, 910, 5100);
+    assert_eq!(propose(&mut leadership, 910, 5100).unwrap().state.isr, ids(&[1, 3]));
+}
+
+#[test]
 fn a_replica_that_lags_leaves_after_its_time_and_commits_wait_until_that_is_known() {
     let mut leadership = led_by_one(&[1, 2, 3]);
     fetch(&mut leadership, 2, 12, 12, 0);

@@ -4,6 +4,7 @@
 //! The name is gone at once. An open descriptor keeps the blocks, and the file is shortened through
 //! it, but only while nobody else can see that: no reader has it open, and no other name links it.
 
+use std::cell::Cell;
 use std::collections::VecDeque;
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::MetadataExt;
@@ -37,6 +38,7 @@ const READERS_TIME_MAX: Duration = Duration::from_secs(120);
 #[derive(Debug)]
 pub(in crate::disk) struct RemovedFile {
     file: File,
+    length: Cell<u64>,
     waits_until: Instant,
 }
 
@@ -47,7 +49,11 @@ impl RemovedFile {
         let is_segment = path.file_name()?.to_str()?.split('.').nth(1) == Some("log");
         let is_large = is_segment && found.is_file() && found.len() > STEP_BYTES;
         let file = is_large.then(|| OpenOptions::new().write(true).open(path))?.ok()?;
-        Some(Self { file, waits_until: Instant::now() + READERS_TIME_MAX })
+        Some(Self {
+            file,
+            length: found.len().into(),
+            waits_until: Instant::now() + READERS_TIME_MAX,
+        })
     }
 
     /// Returns whether another step should follow. After an error, closing the file does the rest.
@@ -58,6 +64,7 @@ impl RemovedFile {
         match platform().is_open_elsewhere(&self.file) {
             Ok(false) => {
                 let length = found.len().saturating_sub(1) / STEP_BYTES * STEP_BYTES;
+                self.length.set(length);
                 length > 0 && self.file.set_len(length).is_ok()
             }
             Ok(true) => Instant::now() < self.waits_until,
@@ -92,6 +99,10 @@ impl Removals {
         if self.files.len() < FILES_MAX.min(files_allowed() / FILES_DIVISOR) {
             self.files.push_back(file);
         }
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        self.files.iter().map(|file| file.length.get()).sum()
     }
 
     pub(super) fn is_empty(&self) -> bool {

@@ -14,7 +14,7 @@ use serde_json::json;
 use super::moves::{PlanWatch, until_reverted};
 use crate::commands::coordinator;
 use crate::context::Context;
-use crate::output::Output;
+use crate::output::{Output, printable};
 
 /// Moves all replicas off a broker, and keeps new ones away.
 pub(crate) async fn drain(
@@ -51,6 +51,9 @@ async fn move_replicas(
     waits: bool,
 ) -> anyhow::Result<()> {
     let reply = moves::ask(admin, MoveRequest::Drain { broker, bytes_per_second }).await?;
+    if let Some(warning) = &reply.warning {
+        eprintln!("Warning: {}", printable(warning));
+    }
     if let Some(report) = reply.plan(Goal::Drain(broker)).filter(|report| report.plan.is_running())
     {
         let held = report.left().partitions;

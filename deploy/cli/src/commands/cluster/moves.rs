@@ -95,7 +95,7 @@ pub(super) fn print(
 }
 
 pub(super) fn plan_json(reply: &MoveReply, report: &PlanReport) -> Value {
-    let PlanReport { plan, moving, progress } = report;
+    let PlanReport { plan, moving, progress, .. } = report;
     let (goal, broker) = match plan.goal {
         Goal::Drain(id) => ("drain", Some(id)),
         Goal::Balance => ("balance", None),
@@ -115,7 +115,7 @@ pub(super) fn plan_json(reply: &MoveReply, report: &PlanReport) -> Value {
         "total": plan.total,
         "left": progress.as_ref().map(|progress| progress.left),
         "moving": moving,
-        "obstacles": progress.as_ref().map(|progress| &progress.obstacles),
+        "obstacles": report.obstacles(),
     })
 }
 

@@ -1,0 +1,184 @@
+//! Chosen cases of drains and rounds. The simulator in `tests/simulation/moves` has random ones.
+#![allow(clippy::indexing_slicing)]
+
+use ottla_common::cluster_tree::{Goal, MovePlans, PartitionKey, PlanState};
+use ottla_common::types::{BrokerId, TopicId, TopicPartition};
+
+use crate::balance;
+use crate::drain::{self, BegunDrain, NewDrain};
+use crate::limits::STALL_MS;
+use crate::round::{self, Round};
+use crate::stalls::Stalls;
+use crate::survey::{
+    Availability, Disk, MoveLimits, PartialCopy, Survey, SurveyedBroker, SurveyedPartition,
+};
+
+const GB: i64 = 1_000_000_000;
+
+fn ids(numbers: &[i32]) -> Vec<BrokerId> {
+    numbers.iter().copied().map(BrokerId).collect()
+}
+
+struct Site {
+    survey: Survey,
+    plans: MovePlans,
+    stalls: Stalls,
+}
+
+impl Site {
+    /// Brokers 1, 2, …, each in the rack that a letter names, with room for 80 partitions.
+    fn new(racks: &str, partitions: &[&[i32]]) -> Self {
+        let disk = Disk { total_bytes: 101 * GB, free_bytes: 101 * GB, ..Disk::default() };
+        let brokers = racks.chars().map(|rack| SurveyedBroker {
+            rack: Some(rack.into()),
+            availability: Availability::Up,
+            is_cordoned: false,
+            disks: vec![disk.clone()],
+        });
+        let partitions = (0..).zip(partitions).map(|(number, replicas)| SurveyedPartition {
+            key: PartitionKey(TopicId::default(), number),
+            name: TopicPartition::new("t", number),
+            replicas: ids(replicas),
+            adding: Vec::new(),
+            removing: Vec::new(),
+            complete: ids(replicas),
+            leader: Some(BrokerId(replicas[0])),
+            is_writable: true,
+            needs_election: false,
+            bytes: Some(GB),
+            partial: Vec::new(),
+        });
+        let limits = MoveLimits { bytes_per_second: 50_000_000, disk_max_percent: 80 };
+        let brokers = (1..).map(BrokerId).zip(brokers).collect();
+        let survey = Survey::new(brokers, partitions.collect(), limits);
+        Self { survey, plans: MovePlans::default(), stalls: Stalls::default() }
+    }
+
+    fn broker(&mut self, id: i32) -> &mut SurveyedBroker {
+        self.survey.brokers.get_mut(&BrokerId(id)).unwrap()
+    }
+
+    /// Returns the warning.
+    fn drain(&mut self, id: i32) -> Result<Option<String>, String> {
+        let new =
+            NewDrain { broker: BrokerId(id), bytes_per_second: None, has_cordon: false, now_ms: 0 };
+        let BegunDrain { plans, warning } = drain::begin(&self.survey, &self.plans, new)?;
+        self.plans = plans;
+        Ok(warning)
+    }
+
+    /// Starts the round's moves. They never copy anything.
+    fn round(&mut self) -> Round {
+        let round = round::decide(&self.survey, &self.plans, &[], &self.stalls);
+        for moved in &round.plans.moves {
+            let partition = &mut self.survey.partitions[moved.partition.1 as usize];
+            partition.replicas.clone_from(&moved.replicas);
+            (partition.adding, partition.removing) = (vec![moved.to], vec![moved.from]);
+        }
+        self.plans = round.plans.clone();
+        round
+    }
+
+    fn next_replicas(&mut self) -> Vec<Vec<BrokerId>> {
+        self.round().reassignments.into_values().collect()
+    }
+}
+
+#[test]
+fn replicas_go_to_another_rack_and_to_the_least_loaded_broker() {
+    let mut site = Site::new("cabba", &[&[1, 2], &[3, 1], &[3, 4]]);
+    site.broker(2).is_cordoned = true;
+    assert_eq!(site.drain(1), Ok(None));
+    assert_eq!(site.next_replicas(), [ids(&[4, 2]), ids(&[3, 5])]);
+}
+
+#[test]
+fn a_drain_waits_for_a_rack_that_goes_away_however_often_it_is_requested() {
+    let mut site = Site::new("aabb", &[&[1, 3]]);
+    site.drain(3).unwrap();
+    site.broker(4).availability = Availability::Down;
+    site.drain(3).unwrap();
+    let round = site.round();
+    assert!(round.reassignments.is_empty());
+    assert!(round.progress[&Goal::Drain(BrokerId(3))].obstacles[0].contains("no broker of rack b"));
+    site.plans.cancel(Goal::Drain(BrokerId(3)), "");
+    assert!(site.drain(3).unwrap().unwrap().starts_with("t-0 will be in fewer racks"));
+    assert_eq!(site.next_replicas(), [ids(&[1, 2])]);
+}
+
+#[test]
+fn a_drain_is_refused_if_it_takes_the_room_of_another() {
+    let mut site = Site::new("aaa", &[[&[1][..]; 50], [&[2][..]; 50]].concat());
+    site.drain(1).unwrap();
+    assert!(site.drain(2).unwrap_err().starts_with("there is no room for 20 replicas (20.0 GB)"));
+}
+
+#[test]
+fn a_log_that_a_broker_still_has_needs_no_room_again() {
+    let mut site = Site::new("aa", &[&[1]]);
+    site.broker(2).disks[0].free_bytes = 21 * GB;
+    assert!(site.drain(1).is_err());
+    let copy = PartialCopy { broker: BrokerId(2), disk: 0, bytes: GB / 2 };
+    site.survey.partitions[0].partial.push(copy);
+    assert_eq!(site.drain(1), Ok(None));
+}
+
+#[test]
+fn small_logs_move_on_a_disk_that_other_files_have_filled() {
+    let mut site = Site::new("aa", &[&[1]]);
+    site.broker(2).disks[0].free_bytes = 5 * GB;
+    assert!(site.drain(1).is_err());
+    site.survey.partitions[0].bytes = Some(GB / 20);
+    site.drain(1).unwrap();
+    assert_eq!(site.next_replicas(), [ids(&[2])]);
+    assert!(site.round().reverted.is_empty());
+}
+
+#[test]
+fn the_fewest_copies_move_first_and_stalled_moves_let_a_bounded_number_pass() {
+    let mut site = Site::new("aaa", &[&[2, 1][..]; 80]);
+    site.survey.partitions[7].complete = ids(&[2]);
+    site.drain(1).unwrap();
+    assert_eq!(
+        Vec::from_iter(site.round().plans.moves.iter().map(|moved| moved.partition.1)),
+        [7, 0]
+    );
+    assert!(site.next_replicas().is_empty());
+    for minute in 0..200 {
+        site.stalls.observe(&site.survey, &site.plans.moves, minute * STALL_MS);
+        site.round();
+    }
+    assert_eq!(site.plans.moves.len(), 33);
+}
+
+#[test]
+fn a_drain_redirects_a_reassignment_to_its_broker_and_waits_for_others() {
+    let mut site = Site::new("aaaa", &[&[1, 4], &[4, 3]]);
+    for (partition, added) in site.survey.partitions.iter_mut().zip([4, 3]) {
+        (partition.adding, partition.removing) = (ids(&[added]), ids(&[2]));
+        partition.complete = vec![partition.replicas[0], BrokerId(2)];
+    }
+    site.drain(4).unwrap();
+    assert_eq!(site.next_replicas(), [ids(&[1, 2])]);
+}
+
+#[test]
+fn a_move_that_is_listed_twice_is_reverted_once() {
+    let mut site = Site::new("aa", &[&[1]]);
+    site.drain(1).unwrap();
+    site.round();
+    site.plans.moves.extend_from_within(..);
+    site.plans.cancel(Goal::Drain(BrokerId(1)), "");
+    assert_eq!(site.next_replicas(), [ids(&[1])]);
+}
+
+#[test]
+fn a_balancing_does_not_wait_for_a_broker_that_was_removed() {
+    let mut site = Site::new("aa", &[&[1], &[1]]);
+    let planned = balance::plan(&site.survey, &site.plans).unwrap().partitions;
+    site.drain(1).unwrap();
+    site.plans.plans[0].goal = Goal::Balance;
+    site.survey.brokers.remove(&BrokerId(2));
+    let round = round::decide(&site.survey, &site.plans, &planned, &site.stalls);
+    assert!(matches!(round.plans.plans[0].state, PlanState::Cancelled(_)));
+}
