@@ -25,7 +25,7 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 use ottla_common::acl::{AclSet, MembershipSupport, ResourcePattern};
 use ottla_common::cluster_tree::{
-    ConfigKind, DEFAULT_ENTITY, DelegationToken, DeletedTopic, Endpoint, InterBrokerSecret,
+    ConfigKind, DEFAULT_ENTITY, DelegationToken, DeletedTopic, Endpoint, Goal, InterBrokerSecret,
     MovePlans, PartitionKey, ProducerIdBlock, QuotaEntity, RegisteredLogDirs, ReplicaMove,
     RestoredTopic, TrashedTopic, TreeHistory, TreePath,
 };
@@ -339,10 +339,16 @@ impl MetadataImage {
         })
     }
 
-    /// Whether new replicas may be placed on a broker: it creates logs, and is not cordoned
-    /// (KIP-1066).
+    /// Whether new replicas may be placed on a broker: it creates logs, and is neither cordoned
+    /// (KIP-1066) nor being drained.
     pub fn takes_replicas(&self, id: BrokerId) -> bool {
-        self.creates_logs(id) && !self.is_cordoned(id)
+        self.creates_logs(id) && !self.is_cordoned(id) && !self.is_draining(id)
+    }
+
+    pub fn is_draining(&self, id: BrokerId) -> bool {
+        self.move_plans
+            .as_ref()
+            .is_some_and(|plans| plans.value.running_for(Goal::Drain(id)).is_some())
     }
 
     /// Whether a broker is live, not shutting down, and has opened all its log directories.

@@ -109,6 +109,7 @@ impl KnownBrokers<'_> {
     fn is_cordoned(&self, id: BrokerId) -> bool {
         let registered = self.image.brokers.get(&id).map(|broker| &broker.log_dirs);
         self.image.is_cordoned_with(id, registered.or(self.away.get(&id)))
+            || self.image.is_draining(id)
     }
 
     /// What Kafka's messages leave out, as a sentence to append.

@@ -20,12 +20,14 @@
 //!   follower's log must end before and after the records.
 //! - 10006, in a partition of the request, empty: the last records from this offset seemed damaged.
 //!   The leader verifies them before it sends them again.
+//! - 10007, in a partition of the response, 8 bytes: how many of its bytes count against the
+//!   [rate of a planned move](super::throttle).
 
 use bytes::{Buf as _, Bytes};
 use ottla_common::types::BrokerId;
 use ottla_protocol::additions::{
     ANSWERED_AT_TAG, CLEANED_OFFSET_TAG, DAMAGE_TAG, FLUSHED_OFFSET_TAG, LOCAL_START_TAG,
-    PIPELINE_TAG, STREAM_TAG, SUCCESSORS_TAG, array_of, data_of, tagged_field,
+    MOVE_GAIN_TAG, PIPELINE_TAG, STREAM_TAG, SUCCESSORS_TAG, array_of, data_of, tagged_field,
 };
 use ottla_protocol::messages::fetch::request::{FetchPartition, ForgottenTopic};
 use ottla_protocol::messages::fetch::{FetchRequest, FetchResponse};
@@ -104,6 +106,14 @@ pub(crate) fn add_damage(partition: &mut FetchPartition) {
 
 pub(crate) fn has_met_damage(partition: &FetchPartition) -> bool {
     data_of(&partition.unknown_tagged_fields, DAMAGE_TAG).is_some()
+}
+
+pub(crate) fn move_gain_field(bytes: u64) -> UnknownTaggedField {
+    tagged_field(MOVE_GAIN_TAG, &bytes.to_be_bytes())
+}
+
+pub(crate) fn move_gain(fields: &[UnknownTaggedField]) -> Option<u64> {
+    array_of(fields, MOVE_GAIN_TAG).map(u64::from_be_bytes)
 }
 
 pub(crate) fn add_continuation(fields: &mut Vec<UnknownTaggedField>, named: Continuation) {

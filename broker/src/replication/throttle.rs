@@ -9,7 +9,6 @@
 //! Replicas in sync are never throttled, since that would delay producers. Bytes are charged after
 //! they were sent, so there is progress at any rate.
 
-use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -56,35 +55,34 @@ impl Throttle {
     }
 }
 
-/// Records that a leader has sent, or a follower has received.
-#[derive(Clone, Debug)]
-pub(crate) struct CopiedRecords {
-    pub offsets: Range<i64>,
-    pub bytes: u64,
-    /// The end of the leader's log; for a follower, which does not know that, the high watermark.
-    pub leader_end: i64,
-}
-
 /// The progress of a planned move, as its leader or its new replica sees it.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 struct MoveProgress {
     to: BrokerId,
-    /// In offsets.
-    least_lag: i64,
-    /// Whether the last records have lowered it, and left some.
+    /// Whether the last records were charged for, and more are to come.
     is_gaining: bool,
+    /// On the leader: the size of its log at the last read.
+    log_bytes: Option<u64>,
+    /// On the leader: how much that log has grown, less what was sent for free.
+    credit: u64,
 }
 
 impl MoveProgress {
-    /// Returns the part of the bytes that has lowered the lag.
-    fn gain(&mut self, copied: &CopiedRecords) -> u64 {
-        let count = copied.offsets.end.saturating_sub(copied.offsets.start).max(1);
-        let lag = copied.leader_end.saturating_sub(copied.offsets.end).max(0);
-        let gained = (self.least_lag - lag).clamp(0, count);
-        self.least_lag = self.least_lag.min(lag);
-        self.is_gaining = gained > 0 && lag > 0;
-        (copied.bytes as f64 * gained as f64 / count as f64) as u64
+    /// Returns the part of the bytes by which the copy gains on the leader.
+    fn gain(&mut self, bytes: u64, log_bytes: u64) -> u64 {
+        let before = self.log_bytes.replace(log_bytes).unwrap_or(log_bytes);
+        self.credit += log_bytes.saturating_sub(before);
+        let free = self.credit.min(bytes);
+        self.credit -= free;
+        bytes - free
     }
+}
+
+/// Records that a leader has sent, or a follower has received.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct CopiedRecords {
+    pub bytes: u64,
+    pub has_more: bool,
 }
 
 #[derive(Debug, Default)]
@@ -105,7 +103,8 @@ impl Throttled {
     pub(crate) fn set(&self, is_listed: bool, moved_to: Option<BrokerId>) {
         let mut state = self.state.lock();
         let same = state.planned.filter(|progress| Some(progress.to) == moved_to);
-        let new = moved_to.map(|to| MoveProgress { to, least_lag: i64::MAX, is_gaining: true });
+        let new =
+            moved_to.map(|to| MoveProgress { to, is_gaining: true, ..MoveProgress::default() });
         *state = ThrottledState { is_listed, planned: same.or(new) };
         self.is_any.store(is_listed || moved_to.is_some(), Ordering::Relaxed);
     }
@@ -145,9 +144,6 @@ impl ReplicaThrottles {
 pub(crate) struct Bandwidth {
     listed: Throttle,
     planned: Throttle,
-    /// Whether Kafka's throttle is charged for the records that end a backlog. A follower cannot
-    /// tell them from those of a replica in sync.
-    charges_last: bool,
 }
 
 impl Bandwidth {
@@ -159,16 +155,41 @@ impl Bandwidth {
         listed.max(planned.map(|_| self.planned.count(0))).unwrap_or_default()
     }
 
-    pub(crate) fn charge(&self, replica: &Throttled, follower: BrokerId, copied: &CopiedRecords) {
+    /// Returns what a planned move was charged, which its follower cannot work out.
+    pub(crate) fn charge_sent(
+        &self,
+        replica: &Throttled,
+        follower: BrokerId,
+        sent: CopiedRecords,
+        log_bytes: u64,
+    ) -> Option<u64> {
         let mut state = replica.state.lock();
-        if state.is_listed && (self.charges_last || copied.offsets.end < copied.leader_end) {
-            self.listed.count(copied.bytes);
+        if state.is_listed {
+            self.listed.count(sent.bytes);
         }
-        if let Some(moved) = &mut state.planned
-            && moved.to == follower
-            && copied.bytes > 0
-        {
-            self.planned.count(moved.gain(copied));
+        let moved = state.planned.as_mut().filter(|moved| moved.to == follower)?;
+        let gain = moved.gain(sent.bytes, log_bytes);
+        moved.is_gaining = gain > 0 && sent.has_more;
+        self.planned.count(gain);
+        Some(gain)
+    }
+
+    /// `gain` is what the leader has charged.
+    pub(crate) fn charge_received(
+        &self,
+        replica: &Throttled,
+        received: CopiedRecords,
+        gain: Option<u64>,
+    ) {
+        let mut state = replica.state.lock();
+        // A replica that has reached the high watermark counts as in sync.
+        if state.is_listed && received.has_more {
+            self.listed.count(received.bytes);
+        }
+        if let Some(moved) = state.planned.as_mut().filter(|_| received.bytes > 0) {
+            let gain = gain.unwrap_or(0).min(received.bytes);
+            moved.is_gaining = gain > 0 && received.has_more;
+            self.planned.count(gain);
         }
     }
 }
@@ -180,12 +201,11 @@ pub struct Throttles {
 
 impl Throttles {
     pub fn new(leader: RateSource, follower: RateSource, planned: &RateSource) -> Arc<Self> {
-        let bandwidth = |listed, charges_last| Bandwidth {
+        let bandwidth = |listed| Bandwidth {
             listed: Throttle::new(listed, Clock::system()),
             planned: Throttle::new(planned.clone(), Clock::system()),
-            charges_last,
         };
-        Arc::new(Self { leader: bandwidth(leader, true), follower: bandwidth(follower, false) })
+        Arc::new(Self { leader: bandwidth(leader), follower: bandwidth(follower) })
     }
 
     /// No limits.
@@ -234,19 +254,23 @@ mod tests {
     fn a_planned_move_pays_for_its_backlog_and_not_for_new_records() {
         let clock = Clock::manual(Arc::new(ManualTime::new(1_000, 0)));
         let throttle = || Throttle::new(Arc::new(|| 1_000), clock.clone());
-        let bandwidth = Bandwidth { listed: throttle(), planned: throttle(), charges_last: true };
+        let bandwidth = Bandwidth { listed: throttle(), planned: throttle() };
         let (replica, new, other) = (Throttled::default(), BrokerId(4), BrokerId(2));
         replica.set(false, Some(new));
-        let wait_ms = |follower, offsets, leader_end| {
-            let copied = CopiedRecords { offsets, bytes: 100, leader_end };
-            bandwidth.charge(&replica, follower, &copied);
+        let wait_ms = |follower, log_bytes, has_more| {
+            bandwidth.charge_sent(
+                &replica,
+                follower,
+                CopiedRecords { bytes: 100, has_more },
+                log_bytes,
+            );
             bandwidth.wait(&replica, follower).as_millis()
         };
-        assert_eq!(wait_ms(new, 0..10, 40), 100);
-        assert_eq!(wait_ms(other, 0..10, 40), 0, "a restarted follower is not part of the move");
-        assert_eq!(wait_ms(new, 10..20, 55), 0, "the log has grown by more");
-        assert_eq!(wait_ms(new, 20..30, 55), 150);
-        assert_eq!(wait_ms(new, 30..55, 55), 0, "it is about to join the ISR");
+        assert_eq!(wait_ms(new, 400, true), 100);
+        assert_eq!(wait_ms(other, 400, true), 0, "a restarted follower is not part of the move");
+        assert_eq!(wait_ms(new, 550, true), 0, "the log has grown by more");
+        assert_eq!(wait_ms(new, 500, true), 150, "retention has shortened it");
+        assert_eq!(wait_ms(new, 500, false), 0, "it is about to join the ISR");
         replica.set(false, Some(other));
         assert_eq!(bandwidth.wait(&replica, other).as_millis(), 250, "the next move waits");
     }

@@ -163,8 +163,7 @@ pub(crate) fn enqueue<'a>(
         let is_foreign = partition.is_reassigning() && !queue.is_taken(partition);
         let remainder = queue.of(goal);
         let copied = after.iter().filter(|id| !replicas.contains(id)).chain(&partition.adding);
-        remainder.work.partitions += 1;
-        remainder.work.bytes += copied.map(|id| partition.missing_on(*id)).sum::<i64>();
+        remainder.add(partition, copied.map(|id| partition.missing_on(*id)).sum::<i64>());
         if is_foreign || !partition.is_writable {
             let obstacle = if is_foreign { Obstacle::Reassigning } else { Obstacle::Flawed };
             remainder.obstacles.add(obstacle, partition);

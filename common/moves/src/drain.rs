@@ -134,8 +134,7 @@ pub(crate) fn enqueue<'a>(
             let is_foreign = !queue.is_taken(partition);
             let remainder = queue.of(Goal::Drain(from));
             let missing = partition.adding.iter().map(|id| partition.missing_on(*id)).max();
-            remainder.work.partitions += 1;
-            remainder.work.bytes += missing.unwrap_or(0);
+            remainder.add(partition, missing.unwrap_or(0));
             if is_foreign {
                 remainder.obstacles.add(Obstacle::Reassigning, partition);
             }
@@ -146,8 +145,7 @@ pub(crate) fn enqueue<'a>(
         for from in leaving {
             let (goal, bytes) = (Goal::Drain(from), partition.bytes.unwrap_or(0));
             let remainder = queue.of(goal);
-            remainder.work.partitions += 1;
-            remainder.work.bytes += bytes;
+            remainder.add(partition, bytes);
             let vacancy = Vacancy { partition, from, staying: &staying };
             if let Some(to) = drains.replacement(&vacancy, loads, &mut remainder.obstacles)
                 && let Some(disk) = loads.reserve(to, partition)

@@ -32,5 +32,9 @@ pub(crate) const OVERRUN_PERCENT: i64 = 2;
 /// A move whose copy has not changed for this long is stalled. A restart usually takes less.
 pub const STALL_MS: u64 = 60_000;
 
+/// At a low rate, a move also gets the time for this many bytes: it waits for whole fetches, its
+/// own and those of other moves.
+pub(crate) const STALL_BYTES: u64 = 16 << 20;
+
 /// How many partitions or disks a message names.
 pub(crate) const NAMED_MAX: usize = 5;

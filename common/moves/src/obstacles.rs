@@ -90,7 +90,7 @@ impl<'a> Obstacles<'a> {
                 format!("another reassignment of {names} has to end or be cancelled first")
             }
             Obstacle::Stalled(id) => format!(
-                "broker {id} has copied nothing of {names} for {}; check its log and the throttles",
+                "broker {id} has copied nothing of {names} for over {}; see its log",
                 duration_text(STALL_MS)
             ),
         }

@@ -32,9 +32,18 @@ impl ReadyMove<'_> {
 pub(crate) struct Remainder<'a> {
     /// Includes the moves in progress.
     pub work: MoveWork,
+    pub unmeasured: usize,
     pub obstacles: Obstacles<'a>,
     /// The partitions that will be in fewer racks.
     pub losing_rack: Vec<&'a SurveyedPartition>,
+}
+
+impl Remainder<'_> {
+    pub(crate) fn add(&mut self, partition: &SurveyedPartition, bytes: i64) {
+        self.work.partitions += 1;
+        self.work.bytes += bytes;
+        self.unmeasured += usize::from(partition.bytes.is_none());
+    }
 }
 
 #[derive(Debug, Default)]

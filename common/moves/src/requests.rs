@@ -84,6 +84,8 @@ impl PlanReport {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlanProgress {
     pub left: MoveWork,
+    /// How many of these partitions are of unknown size, and so not in the bytes.
+    pub unmeasured: usize,
     /// Why some of that cannot move now.
     pub obstacles: Vec<String>,
 }

@@ -13,7 +13,8 @@ use ottla_common::quantities::count_of;
 use ottla_common::types::{BrokerId, TopicId, TopicPartition};
 
 use crate::limits::{
-    MOVES_MAX, MOVES_PER_BROKER_MAX, MOVES_PER_BROKER_MIN, WINDOW_BYTES_MAX, WRITTEN_PARTITIONS_MAX,
+    MOVES_MAX, MOVES_PER_BROKER_MAX, MOVES_PER_BROKER_MIN, STALL_BYTES, STALL_MS, WINDOW_BYTES_MAX,
+    WRITTEN_PARTITIONS_MAX,
 };
 use crate::load::Loads;
 use crate::obstacles::Obstacle;
@@ -58,7 +59,8 @@ pub fn decide(
     for goal in goals {
         let remainder = queue.of(goal);
         let (left, obstacles) = (remainder.work, remainder.obstacles.texts(&loads));
-        decision.round.progress.insert(goal, PlanProgress { left, obstacles });
+        let progress = PlanProgress { left, unmeasured: remainder.unmeasured, obstacles };
+        decision.round.progress.insert(goal, progress);
         match goal {
             _ if left.partitions > 0 => {}
             Goal::Drain(_) => decision.round.plans.end(goal, PlanState::Done),
@@ -112,14 +114,14 @@ impl<'a> Decision<'a> {
         for moved in std::mem::take(&mut self.round.plans.moves).into_iter().rev() {
             let Some(partition) = self.survey.partition(moved.partition) else { continue };
             let is_up = self.survey.broker(moved.to).availability == Availability::Up;
-            let is_stalled = self.stalls.contains(&moved);
+            let is_stalled = self.is_stalled(&moved);
             let reason = if !is_dispensable(partition, moved.to) {
                 None
             } else if self.round.plans.running_for(moved.goal).is_none() {
                 Some("its plan was cancelled")
             } else if drained.contains(&moved.to) {
                 Some("the new broker is being drained")
-            } else if is_stalled && !is_up {
+            } else if !is_up && self.stalls.idle_ms(&moved) >= STALL_MS {
                 Some("the new broker is not available")
             } else {
                 loads.shed(&moved, partition).then_some("the new disk has no room any more")
@@ -144,10 +146,17 @@ impl<'a> Decision<'a> {
         self.round.plans.moves.reverse();
     }
 
+    fn bytes_per_second(&self) -> u64 {
+        self.round.plans.bytes_per_second().unwrap_or(self.survey.limits.bytes_per_second).max(1)
+    }
+
+    fn is_stalled(&self, moved: &ReplicaMove) -> bool {
+        self.stalls.idle_ms(moved) >= STALL_MS.max(STALL_BYTES * 1000 / self.bytes_per_second())
+    }
+
     /// Stalled moves weigh as little as possible, so that they do not hold up the others.
     fn start_moves(&mut self, queue: &Queue<'_>) {
-        let rate =
-            self.round.plans.bytes_per_second().unwrap_or(self.survey.limits.bytes_per_second);
+        let rate = self.bytes_per_second();
         let window =
             i64::try_from(rate).unwrap_or(i64::MAX).clamp(MOVES_PER_BROKER_MAX, WINDOW_BYTES_MAX);
         let least = (window - 1) / MOVES_PER_BROKER_MAX + 1;
@@ -157,7 +166,7 @@ impl<'a> Decision<'a> {
         let mut weights: BTreeMap<BrokerId, i64> = BTreeMap::new();
         for moved in &self.round.plans.moves {
             let partition =
-                self.survey.partition(moved.partition).filter(|_| !self.stalls.contains(moved));
+                self.survey.partition(moved.partition).filter(|_| !self.is_stalled(moved));
             *weights.entry(moved.to).or_default() += partition.map_or(least, weight);
         }
         for ready in &queue.ready {

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use ottla_common::cluster_tree::{PartitionKey, ReplicaMove};
 use ottla_common::types::BrokerId;
 
-use crate::limits::STALL_MS;
 use crate::survey::Survey;
 
 #[derive(Clone, Copy, Debug)]
@@ -34,8 +33,9 @@ impl Stalls {
         *self = Self { copies: copies.collect(), now_ms };
     }
 
-    pub(crate) fn contains(&self, moved: &ReplicaMove) -> bool {
+    /// For how long a move's copy has not changed.
+    pub(crate) fn idle_ms(&self, moved: &ReplicaMove) -> u64 {
         let last = self.copies.get(&(moved.partition, moved.to));
-        last.is_some_and(|last| self.now_ms.saturating_sub(last.at_ms) >= STALL_MS)
+        last.map_or(0, |last| self.now_ms.saturating_sub(last.at_ms))
     }
 }

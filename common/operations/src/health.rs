@@ -194,7 +194,8 @@ impl HealthReport {
             Err(_) => return Self::unreachable("a broker does not answer".to_owned()),
         };
         let ask = |&broker: &BrokerId| async move {
-            let answer = match timeout(ANSWER_TIMEOUT, view_of(admin, broker)).await {
+            let asking = admin.cluster().while_running(broker, view_of(admin, broker));
+            let answer = match timeout(ANSWER_TIMEOUT, asking).await {
                 Ok(view) => view.map_err(|error| error.to_string()),
                 Err(_) => Err(format!("timed out after {} s", ANSWER_TIMEOUT.as_secs())),
             };

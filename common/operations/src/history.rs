@@ -30,7 +30,8 @@ pub(super) async fn ask_all(
     let (request, metadata) = (wire::request(query), cluster.metadata());
     let mut asked = Vec::new();
     for broker in metadata.brokers.keys() {
-        asked.push(within(time_limit, "DescribeCluster", ask(cluster, *broker, &request)));
+        let asking = cluster.while_running(*broker, ask(cluster, *broker, &request));
+        asked.push(within(time_limit, "DescribeCluster", asking));
     }
     metadata.brokers.keys().map(|broker| broker.0).zip(join_all(asked).await).collect()
 }

@@ -61,14 +61,20 @@ pub fn done(report: &PlanReport) -> Option<MoveWork> {
     if report.plan.state == PlanState::Done {
         return Some(total);
     }
-    let left = report.progress.as_ref()?.left;
+    let left = report.progress.as_ref().filter(|progress| progress.unmeasured == 0)?.left;
     let partitions = total.partitions.saturating_sub(left.partitions);
     Some(MoveWork { partitions, bytes: (total.bytes - left.bytes).max(0) })
 }
 
 /// `2 MB of 9 MB, 1 of 4 partitions`.
 pub fn progress_text(report: &PlanReport) -> String {
-    let Some(done) = done(report) else { return "not measured yet".to_owned() };
+    let Some(done) = done(report) else {
+        let left = count_of(report.left().partitions, "partition");
+        return match report.progress {
+            Some(_) => format!("{left} left, of unknown size"),
+            None => "not measured yet".to_owned(),
+        };
+    };
     format!(
         "{} of {}, {} of {}",
         size_text(done.bytes as f64),

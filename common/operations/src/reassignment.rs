@@ -6,7 +6,7 @@ mod plan;
 pub mod throttles;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use ottla_common::kafka_client::ClientError;
 use ottla_common::types::{BrokerId, TopicPartition};
@@ -19,6 +19,9 @@ pub use plan::{Placed, Plan, PlanError, Replica};
 
 /// The time between two checks of progress.
 pub const PROGRESS_PAUSE: Duration = Duration::from_millis(500);
+
+/// How long a broker may take to apply the moves of thousands of partitions.
+const METADATA_LAG_MAX: Duration = Duration::from_secs(15);
 
 /// The progress of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,7 +43,20 @@ pub struct Counts {
 }
 
 impl Counts {
+    /// The replicas may come from a broker whose metadata lags behind the list of reassignments, so
+    /// a plan that seems to have ended elsewhere is read again for a while.
     pub async fn read(admin: &Admin, plan: &Plan) -> Result<Self, ClientError> {
+        let deadline = Instant::now() + METADATA_LAG_MAX;
+        loop {
+            let counts = Self::read_once(admin, plan).await?;
+            if counts.moving > 0 || counts.elsewhere == 0 || Instant::now() >= deadline {
+                return Ok(counts);
+            }
+            tokio::time::sleep(PROGRESS_PAUSE).await;
+        }
+    }
+
+    async fn read_once(admin: &Admin, plan: &Plan) -> Result<Self, ClientError> {
         let partitions = progress(admin, plan).await?;
         Ok(Self::new(&partitions, &log_dirs::progress(admin, &plan.wanted_dirs()).await?))
     }

@@ -13,7 +13,8 @@ use super::drain::is_cordoned;
 use super::history::within;
 use super::topics::{self, Partition, Topic, leader};
 use super::{OperationError, moves};
-use ottla_client::admin::Admin;
+use ottla_client::admin::{Admin, OngoingReassignment};
+use ottla_common::cluster_tree::Goal;
 
 /// How long the status waits for a broker that the cluster lists.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -53,6 +54,8 @@ pub struct BrokerStatus {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum BrokerState {
     Up,
+    /// It gets no new replicas, and keeps those that it has.
+    Cordoned,
     Draining,
     Drained,
     /// The cluster lists it, but it does not answer.
@@ -73,6 +76,7 @@ impl BrokerState {
     pub fn name(self) -> &'static str {
         match self {
             Self::Up => "up",
+            Self::Cordoned => "cordoned",
             Self::Draining => "draining",
             Self::Drained => "drained",
             Self::Unreachable => "unreachable",
@@ -102,7 +106,8 @@ impl ClusterStatus {
         let cluster = admin.describe_cluster(false).await?;
         let described = topics::describe(admin, &[]).await?;
         let moving = admin.list_partition_reassignments().await?;
-        let (mut loads, health) = survey(&described);
+        let (mut loads, _) = survey(&described);
+        let (_, health) = survey(&without_copies(described.clone(), &moving));
         let (mut brokers, mut warnings) = (Vec::new(), Vec::new());
         let asked =
             cluster.brokers.iter().map(|broker| ask_broker(admin, BrokerId(broker.broker_id)));
@@ -114,8 +119,15 @@ impl ClusterStatus {
         for (broker, (is_cordoned, disk_bytes)) in cluster.brokers.iter().zip(answers) {
             let id = broker.broker_id;
             let load = loads.remove(&id).unwrap_or_default();
+            let has_plan = moves.as_ref().map(|reply| {
+                reply.plan(Goal::Drain(BrokerId(id))).is_some_and(|report| report.plan.is_running())
+            });
+            let is_losing = moving.iter().any(|each| each.removing.contains(&BrokerId(id)));
             let state = match &is_cordoned {
-                Ok(is_cordoned) => BrokerState::of(*is_cordoned, load),
+                Ok(true) if has_plan == Some(false) && !is_losing && load.replicas > 0 => {
+                    BrokerState::Cordoned
+                }
+                Ok(is_cordoned) => BrokerState::of(*is_cordoned || has_plan == Some(true), load),
                 Err(error) if error.client_error().is_some_and(ClientError::is_retriable) => {
                     BrokerState::Unreachable
                 }
@@ -147,6 +159,21 @@ impl ClusterStatus {
             warnings,
         })
     }
+}
+
+/// Leaves out the new replicas that are still being copied. A partition does not lack them.
+fn without_copies(mut topics: Vec<Topic>, moving: &[OngoingReassignment]) -> Vec<Topic> {
+    let adding: BTreeMap<_, _> =
+        moving.iter().map(|each| (&each.partition, &each.adding)).collect();
+    for Topic { name, partitions, .. } in &mut topics {
+        for Partition { partition_index, replica_nodes, isr_nodes, .. } in partitions {
+            let name = TopicPartition::new(name.as_deref().unwrap_or_default(), *partition_index);
+            if let Some(new) = adding.get(&name) {
+                replica_nodes.retain(|id| isr_nodes.contains(id) || !new.contains(&BrokerId(*id)));
+            }
+        }
+    }
+    topics
 }
 
 /// Whether the broker is cordoned, and the size of its logs.

@@ -58,6 +58,8 @@ pub const PIPELINE_TAG: u32 = 10_004;
 pub const STREAM_TAG: u32 = 10_005;
 /// In a partition of a follower's request: the records from there on seemed damaged.
 pub const DAMAGE_TAG: u32 = 10_006;
+/// In a partition of a response to a follower: the bytes that count against the rate of its move.
+pub const MOVE_GAIN_TAG: u32 = 10_007;
 /// With OFFSET_MOVED_TO_TIERED_STORAGE: the leader's local start, and the producers there.
 pub const LOCAL_START_TAG: u32 = 10_470;
 /// In the request and in each partition: the filter, the end and the progress of a search.

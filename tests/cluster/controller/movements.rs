@@ -148,35 +148,37 @@ async fn a_reassignment_moves_the_replicas_and_the_leader() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_reassignment_that_cannot_finish_can_be_cancelled() {
     let (mut brokers, admin) =
-        cluster(3, &[1, 2], &[("controlled.shutdown.enable", "false")]).await;
+        cluster(4, &[1, 2, 4], &[("controlled.shutdown.enable", "false")]).await;
     assert_eq!(reassign(&admin, None).await, Some(ErrorCode::NoReassignmentInProgress));
     let refused = Some(ErrorCode::InvalidReplicaAssignment);
     for wrong in [&[][..], &[3, 3], &[9]] {
         assert_eq!(reassign(&admin, Some(wrong)).await, refused, "{wrong:?}");
     }
-    // Broker 2 remains a replica but is stopped, so the reassignment cannot finish.
+    // Broker 2 is stopped, so the end of the reassignment would leave one copy of two.
     brokers.stop_broker(2).await.unwrap();
+    until(&brokers, 1, |partition| partition.isr == ids(&[1, 4])).await;
     assert_eq!(reassign(&admin, Some(&[3, 2])).await, None);
     until(&brokers, 1, |partition| partition.isr.contains(&BrokerId(3))).await;
     let moving = admin.list_partition_reassignments().await.unwrap().remove(0);
-    assert_eq!(moving.replicas, ids(&[3, 2, 1]));
-    assert_eq!((moving.adding, moving.removing), (ids(&[3]), ids(&[1])));
+    assert_eq!(moving.replicas, ids(&[3, 2, 1, 4]));
+    assert_eq!((moving.adding, moving.removing), (ids(&[3]), ids(&[1, 4])));
     assert_eq!(reassign(&admin, None).await, None);
-    until(&brokers, 1, |partition| partition.replicas == ids(&[2, 1])).await;
+    until(&brokers, 1, |partition| partition.replicas == ids(&[2, 1, 4])).await;
     let back = partition(&brokers, 1);
-    assert_eq!((back.isr, back.leader), (ids(&[1]), Some(BrokerId(1))));
+    assert_eq!((back.isr, back.leader), (ids(&[1, 4]), Some(BrokerId(1))));
     brokers.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn partitions_can_be_added_and_the_topic_deleted_during_a_reassignment() {
-    let (mut brokers, admin) = cluster(3, &[1, 2], &[]).await;
+    let (mut brokers, admin) = cluster(4, &[1, 2, 4], &[]).await;
     brokers.stop_broker(2).await.unwrap();
+    until(&brokers, 1, |partition| partition.isr == ids(&[1, 4])).await;
     let parts = brokers.broker(1).parts().clone();
     let before = parts.image.load().topic(TOPIC).unwrap().clone();
     // The reassignment cannot finish without broker 2.
     assert_eq!(reassign(&admin, Some(&[3, 2])).await, None);
-    until(&brokers, 1, |partition| partition.replicas == ids(&[3, 2, 1])).await;
+    until(&brokers, 1, |partition| partition.replicas == ids(&[3, 2, 1, 4])).await;
     // As if the request had arrived before this broker saw the reassignment.
     parts.admin.create_partitions(&before, 2, None, false).await.unwrap();
     let grown = parts.image.load().topic(TOPIC).unwrap().clone();

@@ -6,7 +6,6 @@
 
 use std::time::Duration;
 
-use ottla_common::cluster_tree::Goal;
 use ottla_moves::requests::{MoveReply, MoveRequest};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::additions::{MOVES_TAG, json_field, json_of};
@@ -40,18 +39,12 @@ pub(super) fn handle(context: Context, request: &DescribeClusterRequest) -> Serv
 /// The rights for the changes that a request makes.
 fn changes(context: &Context, request: MoveRequest) -> &'static [Operation] {
     let image = context.parts.mover.newest_image();
-    let is_draining = |id| {
-        image
-            .move_plans
-            .as_ref()
-            .is_some_and(|plans| plans.value.running_for(Goal::Drain(id)).is_some())
-    };
     match request {
         MoveRequest::Status | MoveRequest::PlanBalance => &[],
         MoveRequest::Drain { broker, .. } if image.brokers.contains_key(&broker) => {
             &[Operation::Alter, Operation::AlterConfigs]
         }
-        MoveRequest::Undrain { broker } if is_draining(broker) => {
+        MoveRequest::Undrain { broker } if image.is_draining(broker) => {
             &[Operation::Alter, Operation::AlterConfigs]
         }
         MoveRequest::Undrain { .. } => &[Operation::AlterConfigs],

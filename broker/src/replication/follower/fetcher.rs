@@ -32,7 +32,7 @@ use super::apply::{Problem, take_data, take_start};
 use super::assignments::{Assignments, Recipient, Wanted};
 use crate::peers::{PeerError, Peers};
 use crate::replication::fetch_fields::{
-    add_fetch_count, answered_at, continuation, fetch_count, set_last_answer,
+    add_fetch_count, answered_at, continuation, fetch_count, move_gain, set_last_answer,
 };
 use crate::replication::fetch_sessions::{INITIAL_EPOCH, NO_SESSION};
 use crate::replication::follower_session::Key;
@@ -383,7 +383,7 @@ impl Fetcher {
         let size = data.records.as_ref().map_or(0, |records| records.len() as u64);
         let PartitionData { high_watermark, log_start_offset, .. } = data;
         let throttled = &partition.replica().throttles().as_follower;
-        let throttled_from = throttled.is_any().then(|| partition.log().log_end_offset());
+        let gain = move_gain(&data.unknown_tagged_fields);
         let taken = take_data(recipient, data);
         if only_appends && partition.log().lacks_start(log_start_offset) {
             let trimmed =
@@ -399,13 +399,13 @@ impl Fetcher {
         if !only_appends {
             assignments.restart(key);
         }
-        let Some(start) = throttled_from else { return };
+        if !throttled.is_any() {
+            return;
+        }
         let (bandwidth, own_id) = (&self.fetching.throttles.follower, self.fetching.peers.own_id());
-        let end = partition.log().log_end_offset();
-        let copied = CopiedRecords { offsets: start..end, bytes: size, leader_end: high_watermark };
-        bandwidth.charge(throttled, own_id, &copied);
-        // A replica that has reached the high watermark counts as in sync, and is not throttled.
-        if end < high_watermark {
+        let has_more = partition.log().log_end_offset() < high_watermark;
+        bandwidth.charge_received(throttled, CopiedRecords { bytes: size, has_more }, gain);
+        if has_more {
             assignments.pause(key, bandwidth.wait(throttled, own_id), Instant::now());
         }
     }

@@ -20,6 +20,14 @@ use super::{Line, Located, ResourceSpec, Spec};
 /// Reads what a cluster has: everything, or only what is needed to compare it with `file`, since a
 /// user may have rights to no more.
 pub(crate) async fn read(admin: &Admin, file: Option<&Spec>) -> Result<Spec, ClientError> {
+    match read_once(admin, file).await {
+        // It has left the cluster meanwhile.
+        Err(ClientError::UnknownBroker { .. }) => read_once(admin, file).await,
+        read => read,
+    }
+}
+
+async fn read_once(admin: &Admin, file: Option<&Spec>) -> Result<Spec, ClientError> {
     let is_named = |resource: &_| file.is_none_or(|file| file.resources.contains_key(resource));
     let mut described = topics::describe(admin, &[]).await?;
     match admin.list_partition_reassignments().await {

@@ -118,7 +118,7 @@ async fn a_drain_takes_no_disk_past_the_limit() {
     disk.0.store(100 * MB, Ordering::Relaxed);
     site.until_replicas("orders", &[1]).await;
     site.until_printed("cluster status", "waiting: there is no room for 1 replica").await;
-    site.until_printed("why", "The drain of broker 1 cannot move some replicas now").await;
+    site.until_printed("why cluster", "The drain of broker 1 cannot move some replicas now").await;
 
     disk.0.store(500 * MB, Ordering::Relaxed);
     site.must("cluster drain 1 --throttle 1GB").await;
@@ -132,8 +132,11 @@ async fn a_drain_can_be_cancelled_in_three_ways() {
     let begin = async || {
         site.must("cluster drain 1 --no-wait --throttle 1").await;
         site.until_replicas("orders", &[3, 2, 1]).await;
+        assert!(
+            site.must("cluster status").await.contains(" 0 under-replicated, 0 offline, 1 moving")
+        );
     };
-    for (command, state) in [("cluster undrain 1", "up"), ("cluster moves --cancel", "draining")] {
+    for (command, state) in [("cluster undrain 1", "up"), ("cluster moves --cancel", "cordoned")] {
         begin().await;
         site.must(command).await;
         site.until_replicas("orders", &[1, 2]).await;
@@ -201,7 +204,7 @@ async fn replicas_leave_dead_brokers_and_a_forgotten_throttle_is_named() -> io::
     site.until_replicas("orders", &[1, 4, 3]).await;
     site.until_replicas("other", &[1, 4, 3]).await;
     assert_eq!(site.must("cluster drain 2").await, "Broker 2 has no replicas\n");
-    site.until_printed("why", "Topic other has a replication throttle of 50.0 MB/s").await;
+    site.until_printed("why cluster", "Topic other has a replication throttle of 50.0 MB/s").await;
     assert!(!site.run("why topic orders").await.stdout.contains("throttle"));
     site.brokers.stop().await;
     Ok(())
@@ -217,5 +220,28 @@ async fn the_only_replica_takes_writes_while_it_moves() {
     site.until_replicas("orders", &[2, 1]).await;
     site.must("cluster drain 1 --throttle 1GB").await;
     write(&site.brokers, "orders", 1).await;
+    site.brokers.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_drain_needs_the_rights_of_its_reassignments_and_of_its_cordon() {
+    let properties = [
+        ("authorizer.class.name", "kafka.security.authorizer.AclAuthorizer"),
+        ("allow.everyone.if.no.acl.found", "true"),
+    ];
+    let brokers = Brokers::start(1, &properties).await.unwrap();
+    let site = Site { operator: Operator::new().await, brokers };
+    let lacks = async |line: &str, right: &str| {
+        let refused = site.run(line).await;
+        assert!(refused.stderr.contains(&format!("needs {right} on the cluster")), "{refused:?}");
+    };
+    site.must("acls add ANONYMOUS --cluster --operation Alter").await;
+    site.must("cluster balance --execute").await;
+    lacks("cluster drain 1", "AlterConfigs").await;
+    lacks("cluster undrain 1", "AlterConfigs").await;
+    site.must("acls add ANONYMOUS --cluster --operation Alter --deny").await;
+    site.must("cluster balance").await;
+    lacks("cluster balance --execute", "Alter").await;
+    lacks("cluster moves --cancel", "Alter").await;
     site.brokers.stop().await;
 }

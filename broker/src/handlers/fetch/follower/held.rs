@@ -19,7 +19,7 @@ use crate::handlers::shared::context::Context;
 use crate::network::Close;
 use crate::replication::catch_up::SentRecords;
 use crate::replication::fetch_fields::{
-    add_cleaned_offset, add_continuation, add_fetch_count, set_answered_at,
+    add_cleaned_offset, add_continuation, add_fetch_count, move_gain_field, set_answered_at,
 };
 use crate::replication::fetch_sessions::TopicKey;
 use crate::replication::follower_session::{Committed, FollowerSession, Key, Position, Turn};
@@ -113,15 +113,13 @@ impl HeldFetch {
                 }
             };
             let has_more = read.next_offset < partition.log().log_end_offset();
+            let mut gain = None;
             if !read.records.is_empty() {
                 self.note_sent(key, position, &partition, &read, read_began);
                 if is_throttled {
-                    let copied = CopiedRecords {
-                        offsets: position.fetch_offset..read.next_offset,
-                        bytes: read.records.len() as u64,
-                        leader_end: partition.log().log_end_offset(),
-                    };
-                    self.bandwidth().charge(replica, follower, &copied);
+                    let sent = CopiedRecords { bytes: read.records.len() as u64, has_more };
+                    let log_bytes = partition.log().local_size_bytes();
+                    gain = self.bandwidth().charge_sent(replica, follower, sent, log_bytes);
                 }
                 if has_more {
                     // Waiting for `min_bytes` would only delay the rest.
@@ -137,12 +135,10 @@ impl HeldFetch {
                 self.is_urgent |= self.size > 0;
                 return self.session.put_back(key);
             }
-            self.add(
-                key,
-                position,
-                read.next_offset,
-                with_cleaned_offset(success(read), &partition),
-            );
+            let next_offset = read.next_offset;
+            let mut data = with_cleaned_offset(success(read), &partition);
+            data.unknown_tagged_fields.extend(gain.map(move_gain_field));
+            self.add(key, position, next_offset, data);
         }
     }
 

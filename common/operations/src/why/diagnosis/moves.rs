@@ -49,7 +49,7 @@ pub(super) fn mention(evidence: &Evidence, finding: &mut Finding) {
     for (topic, rate) in throttles.filter(|(topic, _)| concerns(topic)).take(FACTS_MAX) {
         finding.now(format!(
             "Topic {topic} has a replication throttle of {}/s (*.replication.throttled.replicas), \
-             although nobody is reassigning it. It slows every listed replica that has to catch up.",
+             although nobody is reassigning it. It slows replicas that have to catch up.",
             size_text(*rate as f64)
         ));
     }

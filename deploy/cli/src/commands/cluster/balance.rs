@@ -203,7 +203,7 @@ async fn follow(output: Output, admin: &Admin) -> anyhow::Result<()> {
     let (_, health) = status::survey(&topics::describe(admin, &[]).await?);
     if health.not_preferred > 0 {
         let partitions = count_of(health.not_preferred, "partition");
-        eprintln!("Warning: the preferred leader cannot lead {partitions} yet; see \"ottla why\"");
+        eprintln!("Warning: the preferred leader cannot lead {partitions} yet");
     }
     Ok(())
 }

@@ -14,7 +14,7 @@ use serde_json::json;
 use super::moves::{PlanWatch, until_reverted};
 use crate::commands::coordinator;
 use crate::context::Context;
-use crate::output::{Output, printable};
+use crate::output::{Interrupted, Output, printable};
 
 /// Moves all replicas off a broker, and keeps new ones away.
 pub(crate) async fn drain(
@@ -25,7 +25,13 @@ pub(crate) async fn drain(
 ) -> anyhow::Result<()> {
     let admin = context.admin().await?;
     ensure_known(context, &admin, broker).await?;
-    move_replicas(context.output, &admin, broker, throttle, waits).await
+    tokio::select! {
+        moved = move_replicas(context.output, &admin, broker, throttle, waits) => moved,
+        Ok(()) = tokio::signal::ctrl_c() => {
+            eprintln!("The controller continues; \"ottla cluster undrain {broker}\" stops it");
+            Err(Interrupted.into())
+        }
+    }
 }
 
 /// Fails for an unknown broker: one that is not registered and has neither replicas nor configs.

@@ -7,8 +7,9 @@ use clap::Args;
 use ottla_cli_records::waiting::{announced, outlasting};
 use ottla_client::admin::Admin;
 use ottla_client::units;
+use ottla_common::clock::wall_time_ms;
 use ottla_common::cluster_tree::{Goal, PlanState};
-use ottla_common::quantities::{count_of, size_text};
+use ottla_common::quantities::{count_of, duration_text, size_text};
 use ottla_moves::requests::{MoveReply, MoveRequest, PlanReport};
 use ottla_operations::moves::{ask, progress_text};
 use serde_json::{Value, json};
@@ -19,11 +20,8 @@ use crate::output::{Output, printable};
 /// The time between two checks of progress.
 const POLL_PAUSE: Duration = Duration::from_millis(250);
 
-/// The least time between two lists of obstacles, whose figures keep changing.
-const OBSTACLES_PAUSE: Duration = Duration::from_secs(15);
-
 /// How long a cancellation waits for the unfinished moves to be reverted.
-const REVERT_TIMEOUT: Duration = Duration::from_secs(20);
+const REVERT_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Args, Debug)]
 pub(crate) struct MovesArguments {
@@ -83,9 +81,15 @@ pub(super) fn print(
             PlanState::Done => format!("complete, {progress}"),
             PlanState::Cancelled(reason) => format!("cancelled, because {}", printable(reason)),
         };
+        let age_ms = wall_time_ms().saturating_sub(report.plan.started_at_ms).max(0);
+        let state = format!("{state} (began {} ago)", duration_text(age_ms.unsigned_abs()));
         match report.plan.goal {
             Goal::Drain(id) => output.line(format_args!("drain of broker {id}: {state}"))?,
             Goal::Balance => output.line(format_args!("balancing: {state}"))?,
+        }
+        if report.moving > 0 && !report.plan.is_running() {
+            let moves = count_of(report.moving, "move");
+            output.line(format_args!("  {moves} not reverted yet; that needs a leader"))?;
         }
         for obstacle in report.obstacles() {
             output.line(format_args!("  waiting: {}", printable(obstacle)))?;
@@ -114,6 +118,7 @@ pub(super) fn plan_json(reply: &MoveReply, report: &PlanReport) -> Value {
         "bytes_per_second": plan.is_running().then_some(reply.bytes_per_second),
         "total": plan.total,
         "left": progress.as_ref().map(|progress| progress.left),
+        "unmeasured_partitions": progress.as_ref().map(|progress| progress.unmeasured),
         "moving": moving,
         "obstacles": report.obstacles(),
     })
@@ -123,13 +128,13 @@ pub(super) fn plan_json(reply: &MoveReply, report: &PlanReport) -> Value {
 pub(super) struct PlanWatch<'a> {
     admin: &'a Admin,
     goal: Goal,
-    /// The obstacles that were returned last, and when.
-    announced: Option<(Vec<String>, Instant)>,
+    /// The last obstacles, without their figures, which keep changing.
+    announced: Vec<String>,
 }
 
 impl<'a> PlanWatch<'a> {
     pub(super) fn new(admin: &'a Admin, goal: Goal) -> Self {
-        Self { admin, goal, announced: None }
+        Self { admin, goal, announced: Vec::new() }
     }
 
     /// The plan after a pause: running, or complete. Fails if it was cancelled.
@@ -148,14 +153,11 @@ impl<'a> PlanWatch<'a> {
 
     /// The lines to print about obstacles, if they have changed.
     pub(super) fn news(&mut self, report: &PlanReport) -> Vec<String> {
-        let obstacles = report.obstacles();
-        let is_known = (self.announced.as_ref())
-            .is_some_and(|(known, at)| known == obstacles || at.elapsed() < OBSTACLES_PAUSE);
-        if obstacles.is_empty() || is_known {
-            return Vec::new();
-        }
-        self.announced = Some((obstacles.to_vec(), Instant::now()));
-        obstacles.iter().map(|obstacle| format!("Waiting: {}", printable(obstacle))).collect()
+        let gist = |text: &String| text.replace(|letter: char| letter.is_ascii_digit(), "");
+        let known =
+            std::mem::replace(&mut self.announced, report.obstacles().iter().map(gist).collect());
+        let new = report.obstacles().iter().filter(|obstacle| !known.contains(&gist(obstacle)));
+        new.map(|obstacle| format!("Waiting: {}", printable(obstacle))).collect()
     }
 }
 
@@ -173,7 +175,7 @@ pub(super) async fn until_reverted(admin: &Admin) -> anyhow::Result<MoveReply> {
             }
             if moving > 0 {
                 eprintln!(
-                    "Warning: the controller has yet to end {}; a partition needs a leader for that",
+                    "Warning: {} not reverted yet; that needs a leader",
                     count_of(moving, "move")
                 );
             }
