@@ -142,11 +142,12 @@ pub(crate) fn enqueue<'a>(
         let (mut leaving, mut staying): (Vec<BrokerId>, Vec<BrokerId>) =
             partition.replicas.iter().partition(is_drained);
         leaving.sort_by_key(|id| partition.complete.contains(id));
+        let mut present = partition.replicas.clone();
         for from in leaving {
             let (goal, bytes) = (Goal::Drain(from), partition.bytes.unwrap_or(0));
             let remainder = queue.of(goal);
             remainder.add(partition, bytes);
-            let vacancy = Vacancy { partition, from, staying: &staying };
+            let vacancy = Vacancy { partition, from, staying: &staying, present: &present };
             if let Some(to) = drains.replacement(&vacancy, loads, &mut remainder.obstacles)
                 && let Some(disk) = loads.reserve(to, partition)
             {
@@ -159,6 +160,8 @@ pub(crate) fn enqueue<'a>(
                     .losing_rack
                     .extend((is_shared(to) && !is_shared(from)).then_some(partition));
                 staying.push(to);
+                present.retain(|id| *id != from);
+                present.push(to);
                 queue.offer(ReadyMove { goal, partition, from, to, disk });
             }
         }
@@ -177,6 +180,8 @@ struct Vacancy<'a, 'b> {
     from: BrokerId,
     /// The partition's other replicas after all drains, as far as they are chosen.
     staying: &'b [BrokerId],
+    /// Its replicas when this move starts, including those that leave later.
+    present: &'b [BrokerId],
 }
 
 impl Drains<'_> {
@@ -188,22 +193,27 @@ impl Drains<'_> {
         loads: &Loads<'_>,
         obstacles: &mut Obstacles<'a>,
     ) -> Option<BrokerId> {
-        let Vacancy { partition, from, staying } = *vacancy;
+        let Vacancy { partition, from, staying, present } = *vacancy;
         let racks_of = |ids: &[BrokerId]| -> Vec<&str> {
             ids.iter().filter(|id| **id != from).filter_map(|id| self.survey.rack(*id)).collect()
         };
-        let (used, used_now) = (racks_of(staying), racks_of(&partition.replicas));
+        let (used, used_now) = (racks_of(staying), racks_of(present));
         let is_in = |load: &BrokerLoad<'_>, racks: &[&str]| {
             load.broker.rack.as_deref().is_some_and(|rack| racks.contains(&rack))
         };
         let mut candidates: Vec<_> = (loads.brokers.iter())
             .filter(|(id, load)| is_candidate(**id, load, &self.drained) && !staying.contains(id))
             .collect();
-        if self.survey.rack(from).is_none_or(|rack| !used.contains(&rack)) {
-            if candidates.iter().any(|(_, load)| !is_in(load, &used)) {
-                candidates.retain(|(_, load)| !is_in(load, &used));
-            } else if let Some(rack) = self.racks.iter().find(|rack| !used.contains(&rack.as_str()))
-            {
+        // The drain of another replica may never end, so its rack is the second choice.
+        for taken in [&used_now, &used] {
+            if self.survey.rack(from).is_some_and(|rack| taken.contains(&rack)) {
+                continue;
+            }
+            if candidates.iter().any(|(_, load)| !is_in(load, taken)) {
+                candidates.retain(|(_, load)| !is_in(load, taken));
+                break;
+            }
+            if let Some(rack) = self.racks.iter().find(|rack| !taken.contains(&rack.as_str())) {
                 obstacles.add(Obstacle::RackAway(rack.clone()), partition);
                 return None;
             }

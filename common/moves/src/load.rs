@@ -75,7 +75,7 @@ impl<'a> Loads<'a> {
         });
         let mut brokers: BTreeMap<_, _> = brokers.collect();
         let chosen: BTreeMap<_, _> =
-            moves.iter().map(|moved| ((moved.partition, moved.to), &moved.log_dir)).collect();
+            moves.iter().map(|moved| ((moved.partition, moved.to), moved)).collect();
         for partition in &survey.partitions {
             for &id in &partition.replicas {
                 let Some(load) = brokers.get_mut(&id) else { continue };
@@ -83,11 +83,13 @@ impl<'a> Loads<'a> {
                 if partition.complete.contains(&id) {
                     continue;
                 }
-                let disk = (partition.copy_on(id).map(|copy| copy.disk))
-                    .or_else(|| load.disk_at(chosen.get(&(partition.key, id))?))
+                let (copy, moved) = (partition.copy_on(id), chosen.get(&(partition.key, id)));
+                let bytes = partition.bytes.or(moved.map(|moved| moved.bytes)).unwrap_or(0);
+                let disk = (copy.map(|copy| copy.disk))
+                    .or_else(|| load.disk_at(&moved?.log_dir))
                     .or_else(|| load.roomiest().map(|(index, _)| index));
                 if let Some(incoming) = disk.and_then(|disk| load.incoming.get_mut(disk)) {
-                    *incoming += partition.missing_on(id);
+                    *incoming += (bytes - copy.map_or(0, |copy| copy.bytes)).max(0);
                 }
             }
         }

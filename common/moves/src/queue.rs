@@ -24,7 +24,8 @@ impl ReadyMove<'_> {
         let Self { goal, partition, from, to, disk } = self;
         let replicas = partition.replicas.iter().map(|&id| if id == from { to } else { id });
         let (replicas, log_dir) = (replicas.collect(), disk.log_dir.clone());
-        ReplicaMove { partition: partition.key, goal, from, to, log_dir, replicas }
+        let bytes = partition.bytes.unwrap_or(0);
+        ReplicaMove { partition: partition.key, goal, from, to, log_dir, bytes, replicas }
     }
 }
 

@@ -76,6 +76,8 @@ pub struct ReplicaMove {
     pub to: BrokerId,
     /// The log directory of `to` that has room for the replica.
     pub log_dir: String,
+    /// The partition's size at the start. The room stays reserved while no broker can measure it.
+    pub bytes: i64,
     /// After the move.
     pub replicas: Vec<BrokerId>,
 }

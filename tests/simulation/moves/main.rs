@@ -53,8 +53,10 @@ fn print_times(what: &str, mut times: Vec<Duration>) {
 #[test]
 fn moves_end_within_their_limits_and_cost_no_copy() -> anyhow::Result<()> {
     let mut totals = Totals::default();
-    for seed in ottla_testing::seeds(60, 2000) {
-        Run::new(seed, Size::Small, &mut totals).play()?;
+    // In seed 954, a partition loses its leader during a move, and with it its known size. In
+    // 1426, two of its brokers are drained, and the rack of one has no room.
+    for seed in ottla_testing::seeds(60, 2000).chain([954, 1426]) {
+        Run::new(seed, Size::Small, &mut totals).play().with_context(|| format!("seed {seed}"))?;
     }
     Ok(())
 }
