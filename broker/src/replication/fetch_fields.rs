@@ -20,8 +20,8 @@
 //!   follower's log must end before and after the records.
 //! - 10006, in a partition of the request, empty: the last records from this offset seemed damaged.
 //!   The leader verifies them before it sends them again.
-//! - 10007, in a partition of the response, 8 bytes: how many of its bytes count against the
-//!   [rate of a planned move](super::throttle).
+//! - 10007, in a partition of the response: how many of its bytes (`u64`) count against the
+//!   [rate of a planned move](super::throttle), and a byte that is 1 if more are to come.
 
 use bytes::{Buf as _, Bytes};
 use ottla_common::types::BrokerId;
@@ -35,6 +35,7 @@ use ottla_protocol::wire::UnknownTaggedField;
 
 use super::rules::leadership::succession::Successor;
 use super::rules::pipeline::stream::{Continuation, Stream};
+use super::throttle::CopiedRecords;
 
 pub(crate) fn set_flushed_offset(partition: &mut FetchPartition, flushed_offset: i64) {
     partition.unknown_tagged_fields =
@@ -108,12 +109,16 @@ pub(crate) fn has_met_damage(partition: &FetchPartition) -> bool {
     data_of(&partition.unknown_tagged_fields, DAMAGE_TAG).is_some()
 }
 
-pub(crate) fn move_gain_field(bytes: u64) -> UnknownTaggedField {
-    tagged_field(MOVE_GAIN_TAG, &bytes.to_be_bytes())
+pub(crate) fn move_gain_field(gain: CopiedRecords) -> UnknownTaggedField {
+    tagged_field(
+        MOVE_GAIN_TAG,
+        &[&gain.bytes.to_be_bytes()[..], &[u8::from(gain.has_more)]].concat(),
+    )
 }
 
-pub(crate) fn move_gain(fields: &[UnknownTaggedField]) -> Option<u64> {
-    array_of(fields, MOVE_GAIN_TAG).map(u64::from_be_bytes)
+pub(crate) fn move_gain(fields: &[UnknownTaggedField]) -> Option<CopiedRecords> {
+    let mut data: &[u8] = data_of(fields, MOVE_GAIN_TAG)?;
+    Some(CopiedRecords { bytes: data.try_get_u64().ok()?, has_more: data.try_get_u8().ok()? == 1 })
 }
 
 pub(crate) fn add_continuation(fields: &mut Vec<UnknownTaggedField>, named: Continuation) {

@@ -61,21 +61,8 @@ struct MoveProgress {
     to: BrokerId,
     /// Whether the last records were charged for, and more are to come.
     is_gaining: bool,
-    /// On the leader: the size of its log at the last read.
-    log_bytes: Option<u64>,
-    /// On the leader: how much that log has grown, less what was sent for free.
+    /// On the leader: the bytes appended since the move began, less those sent for free.
     credit: u64,
-}
-
-impl MoveProgress {
-    /// Returns the part of the bytes by which the copy gains on the leader.
-    fn gain(&mut self, bytes: u64, log_bytes: u64) -> u64 {
-        let before = self.log_bytes.replace(log_bytes).unwrap_or(log_bytes);
-        self.credit += log_bytes.saturating_sub(before);
-        let free = self.credit.min(bytes);
-        self.credit -= free;
-        bytes - free
-    }
 }
 
 /// Records that a leader has sent, or a follower has received.
@@ -111,6 +98,14 @@ impl Throttled {
 
     pub(crate) fn is_any(&self) -> bool {
         self.is_any.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn note_append(&self, bytes: u64) {
+        if self.is_any()
+            && let Some(moved) = &mut self.state.lock().planned
+        {
+            moved.credit += bytes;
+        }
     }
 
     /// Whether a planned move has a backlog to copy.
@@ -161,17 +156,18 @@ impl Bandwidth {
         replica: &Throttled,
         follower: BrokerId,
         sent: CopiedRecords,
-        log_bytes: u64,
-    ) -> Option<u64> {
+    ) -> Option<CopiedRecords> {
         let mut state = replica.state.lock();
         if state.is_listed {
             self.listed.count(sent.bytes);
         }
         let moved = state.planned.as_mut().filter(|moved| moved.to == follower)?;
-        let gain = moved.gain(sent.bytes, log_bytes);
+        let free = moved.credit.min(sent.bytes);
+        moved.credit -= free;
+        let gain = sent.bytes - free;
         moved.is_gaining = gain > 0 && sent.has_more;
         self.planned.count(gain);
-        Some(gain)
+        Some(CopiedRecords { bytes: gain, ..sent })
     }
 
     /// `gain` is what the leader has charged.
@@ -179,7 +175,7 @@ impl Bandwidth {
         &self,
         replica: &Throttled,
         received: CopiedRecords,
-        gain: Option<u64>,
+        gain: Option<CopiedRecords>,
     ) {
         let mut state = replica.state.lock();
         // A replica that has reached the high watermark counts as in sync.
@@ -187,9 +183,8 @@ impl Bandwidth {
             self.listed.count(received.bytes);
         }
         if let Some(moved) = state.planned.as_mut().filter(|_| received.bytes > 0) {
-            let gain = gain.unwrap_or(0).min(received.bytes);
-            moved.is_gaining = gain > 0 && received.has_more;
-            self.planned.count(gain);
+            moved.is_gaining = gain.is_some_and(|gain| gain.bytes > 0 && gain.has_more);
+            self.planned.count(gain.map_or(0, |gain| gain.bytes.min(received.bytes)));
         }
     }
 }
@@ -257,20 +252,15 @@ mod tests {
         let bandwidth = Bandwidth { listed: throttle(), planned: throttle() };
         let (replica, new, other) = (Throttled::default(), BrokerId(4), BrokerId(2));
         replica.set(false, Some(new));
-        let wait_ms = |follower, log_bytes, has_more| {
-            bandwidth.charge_sent(
-                &replica,
-                follower,
-                CopiedRecords { bytes: 100, has_more },
-                log_bytes,
-            );
+        let wait_ms = |follower, has_more| {
+            bandwidth.charge_sent(&replica, follower, CopiedRecords { bytes: 100, has_more });
             bandwidth.wait(&replica, follower).as_millis()
         };
-        assert_eq!(wait_ms(new, 400, true), 100);
-        assert_eq!(wait_ms(other, 400, true), 0, "a restarted follower is not part of the move");
-        assert_eq!(wait_ms(new, 550, true), 0, "the log has grown by more");
-        assert_eq!(wait_ms(new, 500, true), 150, "retention has shortened it");
-        assert_eq!(wait_ms(new, 500, false), 0, "it is about to join the ISR");
+        assert_eq!(wait_ms(new, true), 100);
+        assert_eq!(wait_ms(other, true), 0, "a restarted follower is not part of the move");
+        replica.note_append(150);
+        assert_eq!([wait_ms(new, true), wait_ms(new, true)], [0, 150]);
+        assert_eq!(wait_ms(new, false), 0, "it is about to join the ISR");
         replica.set(false, Some(other));
         assert_eq!(bandwidth.wait(&replica, other).as_millis(), 250, "the next move waits");
     }

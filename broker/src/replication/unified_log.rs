@@ -156,10 +156,6 @@ impl UnifiedLog {
         self.local().config()
     }
 
-    pub(crate) fn local_size_bytes(&self) -> u64 {
-        self.local().size_bytes()
-    }
-
     /// The offset of the next record.
     pub fn log_end_offset(&self) -> i64 {
         self.local().log_end_offset()

@@ -62,7 +62,13 @@ pub fn plan(survey: &Survey, plans: &MovePlans) -> Result<Balance, String> {
     }
     let size = |planned: &PlannedPartition| survey.partition(planned.partition)?.bytes;
     balance.partitions.sort_by_cached_key(|planned| Reverse(size(planned)));
-    let full: Vec<BrokerId> = planned.full.into_iter().map(BrokerId).collect();
+    let stays_full = |target: &&Target| {
+        let share = balance.summary.brokers.get(&target.id);
+        let freed = share.map_or(0, |share| share.before.bytes - share.after.bytes);
+        planned.full.contains(&target.id)
+            || target.rooms.iter().all(|room| *room < 0 && room + freed < 0)
+    };
+    let full = Vec::from_iter(targets.iter().filter(stays_full).map(|target| BrokerId(target.id)));
     balance.summary.lack_of_room = (!full.is_empty()).then(|| loads.figures(&full));
     let mut queue = Queue::default();
     enqueue(survey, &balance.partitions, &mut loads.clone(), &mut queue);

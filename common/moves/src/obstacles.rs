@@ -23,6 +23,8 @@ pub(crate) enum Obstacle {
     /// Somebody else has started a reassignment.
     Reassigning,
     Stalled(BrokerId),
+    /// The new replica is in sync, and the reassignment does not end.
+    Unfinished,
 }
 
 /// The partitions that each obstacle holds up.
@@ -86,6 +88,9 @@ impl<'a> Obstacles<'a> {
                 size_text(held.iter().filter_map(|partition| partition.bytes).sum::<i64>() as f64),
                 loads.figures(&Vec::from_iter(self.full.iter().copied())),
             ),
+            Obstacle::Unfinished => {
+                format!("{names} {is} copied, but the other replicas have to be in sync too")
+            }
             Obstacle::Reassigning => {
                 format!("another reassignment of {names} has to end or be cancelled first")
             }

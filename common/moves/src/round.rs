@@ -137,6 +137,8 @@ impl<'a> Decision<'a> {
                 obstacles.add(Obstacle::NoLeader, partition);
             } else if !is_up {
                 obstacles.add(Obstacle::Unavailable(moved.to), partition);
+            } else if is_stalled && partition.complete.contains(&moved.to) {
+                obstacles.add(Obstacle::Unfinished, partition);
             } else if is_stalled {
                 obstacles.add(Obstacle::Stalled(moved.to), partition);
                 loads.brokers.entry(moved.to).and_modify(|load| load.has_stall = true);

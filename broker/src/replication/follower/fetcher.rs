@@ -405,7 +405,7 @@ impl Fetcher {
         let (bandwidth, own_id) = (&self.fetching.throttles.follower, self.fetching.peers.own_id());
         let has_more = partition.log().log_end_offset() < high_watermark;
         bandwidth.charge_received(throttled, CopiedRecords { bytes: size, has_more }, gain);
-        if has_more {
+        if has_more || (gain.is_some() && throttled.has_backlog()) {
             assignments.pause(key, bandwidth.wait(throttled, own_id), Instant::now());
         }
     }

@@ -52,6 +52,7 @@ impl Partition {
         let leading = self.leading_in(expected_leader_epoch)?;
         let leader_epoch = leading.state.leader_epoch;
         let info = leading.append(origin, request, settings.min_insync)?;
+        self.replica.throttles().as_leader.note_append(info.size_bytes as u64);
         self.watchers().tell_followers(FollowerUpdate::MoreToSend);
         self.ask_for_commit(&info, settings.durability, acks);
         let start = self.log().start_with(&self.log().local(), info.log_start_offset);

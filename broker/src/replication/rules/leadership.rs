@@ -201,8 +201,10 @@ pub struct Leadership {
     leader_epoch: i32,
     epoch_start_offset: i64,
     replicas: Vec<BrokerId>,
-    /// Those that a reassignment is adding.
-    adding: Vec<BrokerId>,
+    /// See [`joining::heirs`].
+    heirs: Vec<BrokerId>,
+    /// The log's end when the ISR was last found unable to commit.
+    uncommitted_until: i64,
     record: Record,
     change: Change,
     followers: BTreeMap<BrokerId, Follower>,
@@ -231,7 +233,8 @@ impl Leadership {
             leader_epoch: state.leader_epoch,
             epoch_start_offset: beginning.epoch_start_offset,
             replicas: state.replicas.clone(),
-            adding: state.adding.clone(),
+            heirs: joining::heirs(state),
+            uncommitted_until: 0,
             record: Record::of(state),
             change: Change::None,
             followers: BTreeMap::new(),
@@ -299,7 +302,7 @@ impl Leadership {
     pub fn update(&mut self, state: &PartitionImage) -> Vec<BrokerId> {
         let mut taken_out = Vec::new();
         self.replicas.clone_from(&state.replicas);
-        self.adding.clone_from(&state.adding);
+        self.heirs = joining::heirs(state);
         self.followers.retain(|broker, _| state.replicas.contains(broker));
         if state.state_version > self.record.version {
             let own = match &self.change {
@@ -446,10 +449,13 @@ impl Leadership {
             return None;
         }
         self.update_awaited(round);
+        if !self.commits(settings) {
+            self.uncommitted_until = own.log_end_offset;
+        }
         let leaving = self.lagging(round, own, settings.durability);
         let caught_up = |id: &BrokerId| {
             self.should_join(*id, settings.durability)
-                && !self.lacks_uncommitted(*id, own, settings, round.now_ms)
+                && !self.lacks_uncommitted(*id, own, round.now_ms)
         };
         let known = self.replicas.iter().copied().filter(caught_up);
         let registrations =

@@ -300,7 +300,12 @@ fn offers(layout: &Layout, from: usize, to: usize) -> Vec<Offer> {
 fn exchange(layout: &mut Layout, full: usize, light: usize, cost_max: i64) -> bool {
     let gap = layout.bytes[full] - layout.bytes[light];
     let mut returns = offers(layout, light, full);
-    if layout.replicas.by_broker[full] > layout.replicas.by_broker[light] {
+    // Relieving a disk that has no room matters more than even counts.
+    let has_no_room = returns.iter().all(|offer| offer.cost < 0)
+        && layout.held[light]
+            .iter()
+            .any(|&index| layout.can_move(index, light, full) && !layout.fits(index, full));
+    if has_no_room || layout.replicas.by_broker[full] > layout.replicas.by_broker[light] {
         returns.push(Offer::default());
     }
     returns.sort_by_key(|offer| (offer.cost, offer.bytes));

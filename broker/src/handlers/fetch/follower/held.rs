@@ -118,8 +118,7 @@ impl HeldFetch {
                 self.note_sent(key, position, &partition, &read, read_began);
                 if is_throttled {
                     let sent = CopiedRecords { bytes: read.records.len() as u64, has_more };
-                    let log_bytes = partition.log().local_size_bytes();
-                    gain = self.bandwidth().charge_sent(replica, follower, sent, log_bytes);
+                    gain = self.bandwidth().charge_sent(replica, follower, sent);
                 }
                 if has_more {
                     // Waiting for `min_bytes` would only delay the rest.

@@ -187,3 +187,11 @@ fn a_broker_with_a_small_disk_gets_what_fits_and_the_others_even_out() {
     targets[1].rooms = vec![41 * MB];
     assert_eq!(balanced(&targets, &before).full, [].into());
 }
+
+#[test]
+fn a_broker_without_room_gives_large_replicas_away_and_gets_none_back() {
+    let before = partitions(&[[(20, &[1][..]); 8], [(0, &[2][..]); 8]].concat());
+    let mut targets = brokers("--");
+    targets[0].rooms = vec![-MB];
+    assert_eq!(sums(&targets, &balance(&targets, &before), bytes), [80 * MB; 2]);
+}
