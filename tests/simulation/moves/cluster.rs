@@ -142,7 +142,9 @@ impl Cluster {
         let mut cluster =
             Self { brokers: (0..brokers).map(broker).collect(), partitions: BTreeMap::new() };
         for topic in 0..topics {
-            let bytes = [0, MB, 30 * MB, 500 * MB][rng.usize(..4)];
+            // A broker takes two large replicas at a time, so many would need thousands of steps.
+            let sizes = if size == Size::Small || topic % 50 == 0 { 4 } else { 2 };
+            let bytes = [0, MB, 30 * MB, 500 * MB][rng.usize(..sizes)];
             let factor = [1, 2, 3, 3, 3][rng.usize(..5)];
             for number in 0..per_topic {
                 let first = rng.i32(0..brokers);
