@@ -164,6 +164,15 @@ fn three_servers_from_secure_init_serve_only_those_with_a_login_and_rights() {
     assert_refused(&mut anonymous.ottla("coordinator get /cluster/inter_broker_secret"), "");
     assert_eq!(admin.does("coordinator status --json").lines().count(), 3);
 
+    let mut add = ottla("secure add-broker --host 127.0.0.4 --dir");
+    done(add.arg(dir.path()), "");
+    assert_refused(&mut add, "has broker 4 on 127.0.0.4 already");
+    let config = file("127.0.0.4", "broker.properties");
+    assert_eq!(config.metadata().unwrap().permissions().mode() & 0o077, 0);
+    let mut fourth = Server::spawn(ottla("broker --config").arg(config));
+    fourth.ready();
+    admin.does("cluster health --wait --brokers 4");
+
     admin.does("acls remove alice --yes");
     assert_refused(&mut alice.ottla("produce orders"), "ottla acls add");
     admin.does("users delete alice");

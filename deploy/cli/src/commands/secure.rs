@@ -1,6 +1,7 @@
 //! `ottla secure`: creates the files of a secure cluster, and issues and renews certificates. It
 //! only reads and writes files; no command here connects to a cluster.
 
+mod add_broker;
 mod authority;
 mod folder;
 mod host;
@@ -33,6 +34,8 @@ const CERTIFICATE_DAYS: u16 = 365;
 pub(crate) enum SecureCommand {
     /// Create a certificate authority, certificates, an administrator and all config files.
     Init(init::InitArguments),
+    /// Create the certificate and the config file of a further broker.
+    AddBroker(add_broker::AddBrokerArguments),
     /// Issue a certificate for a further server, or for a client.
     Issue {
         #[command(flatten)]
@@ -82,6 +85,7 @@ fn client_name(text: &str) -> Result<String, String> {
 pub(crate) fn run(output: Output, command: &SecureCommand) -> anyhow::Result<()> {
     let written = match command {
         SecureCommand::Init(arguments) => return init::run(output, arguments),
+        SecureCommand::AddBroker(arguments) => return add_broker::run(output, arguments),
         SecureCommand::Issue { common, host, client, replace } => {
             let names: Vec<String> = host.iter().map(Host::to_string).collect();
             let holder = client.as_deref().map_or(Holder::Server(&names), Holder::Client);

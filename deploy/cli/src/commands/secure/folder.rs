@@ -20,6 +20,8 @@ use crate::files;
 pub(crate) const CA_CERTIFICATE: &str = "ca.pem";
 pub(crate) const CA_KEY: &str = "ca.key";
 pub(crate) const SERVER_KEY_STORE: &str = "server.pem";
+pub(crate) const BROKER_FILE: &str = "broker.properties";
+pub(crate) const SECRETS_EXTENSION: &str = "secrets";
 pub(crate) const CLIENT_PROPERTIES: &str = "client.properties";
 pub(crate) const KCAT_PROPERTIES: &str = "kcat.properties";
 
@@ -83,6 +85,11 @@ pub(crate) fn create(path: &Path, text: &str) -> anyhow::Result<()> {
 
 pub(crate) fn create_public(path: &Path, text: &str) -> anyhow::Result<()> {
     write_new(path, text, 0o644)
+}
+
+/// Like [`create`], with the permissions of another file.
+pub(crate) fn create_like(path: &Path, text: &str, model: &Path) -> anyhow::Result<()> {
+    write_new(path, text, model.metadata().map_or(0o600, |model| model.mode() & 0o644))
 }
 
 /// Like [`create`], but replaces an existing file in one step, because a server may be reading it.

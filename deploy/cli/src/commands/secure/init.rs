@@ -11,8 +11,8 @@ use serde_json::json;
 use super::CommonFlags;
 use super::authority::Holder;
 use super::folder::{
-    CA_CERTIFICATE, CA_KEY, CLIENT_PROPERTIES, KCAT_PROPERTIES, SERVER_KEY_STORE, SecureFolder,
-    create, create_public,
+    BROKER_FILE, CA_CERTIFICATE, CA_KEY, CLIENT_PROPERTIES, KCAT_PROPERTIES, SECRETS_EXTENSION,
+    SERVER_KEY_STORE, SecureFolder, create, create_public,
 };
 use super::host::Host;
 use super::separate::{Separated, separate, variable_path};
@@ -20,9 +20,7 @@ use super::texts::{ADMIN, Addresses, ClusterSecrets, path_value, shell_word};
 use crate::files;
 use crate::output::{Output, misuse};
 
-const BROKER_FILE: &str = "broker.properties";
 const COORDINATOR_FILE: &str = "coordinator.properties";
-const SECRETS_EXTENSION: &str = "secrets";
 
 #[derive(Args, Debug)]
 pub(crate) struct InitArguments {
@@ -120,7 +118,7 @@ impl<'a> Plan<'a> {
         ensure!(
             is_empty,
             "{} is not empty, and nothing is overwritten: choose another --dir (\"ottla secure \
-             issue\" adds a certificate, \"ottla secure renew\" renews them)",
+             add-broker\" adds a broker, \"ottla secure renew\" renews the certificates)",
             folder.root().display()
         );
         let list = |hosts: &[Host], port| {
