@@ -1,10 +1,11 @@
-//! Drains and balances brokers. Every broker has a mover, and only the controller's acts.
+//! Drains, balances and heals brokers. Every broker has a mover, and only the controller's acts.
 //!
-//! Operators' `requests` store plans in the tree. While one runs, each round takes a `survey` of
-//! the cluster, lets `ottla_moves` decide, and has the `store` write the result. The moves are
-//! ordinary reassignments, which the controller's own loop completes. That loop never waits for the
-//! mover, whose surveys may wait for a dead broker.
+//! Operators' `requests` store plans in the tree. While one runs, and for each of healing's
+//! `checks`, a round takes a `survey` of the cluster, lets `ottla_moves` decide, and has the
+//! `store` write the result. The moves are ordinary reassignments, which the controller's own loop
+//! completes. That loop never waits for the mover, whose surveys may wait for a dead broker.
 
+mod checks;
 mod leftovers;
 mod requests;
 mod store;
@@ -17,18 +18,21 @@ use std::time::Duration;
 use ottla_common::clock::monotonic_ms;
 use ottla_common::cluster_tree::{Goal, MovePlans, PlanState, PlannedPartition};
 use ottla_common::coordination::client::Client;
+use ottla_common::healing::HealingMode;
 use ottla_common::shutdown::Shutdown;
 use ottla_common::tasks;
 use ottla_metadata::dynamic_config::DynamicConfig;
 use ottla_metadata::image::MetadataImage;
 use ottla_metadata::watcher::ImageHandle;
-use ottla_moves::requests::PlanProgress;
+use ottla_moves::healing::{HealingInput, Timers};
+use ottla_moves::requests::{HealingCheck, PlanProgress};
 use ottla_moves::round::{self, Round};
 use ottla_moves::stalls::Stalls;
 use ottla_moves::survey::Survey;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
+use self::checks::{Basis, Checks, has_one_broker};
 use self::store::{PlanStore, plans_of};
 use self::survey::Surveyor;
 use crate::admin::partition_admin::{ElectionType, PerPartition};
@@ -61,12 +65,14 @@ pub(crate) struct Mover {
     failure: parking_lot::Mutex<Option<String>>,
     /// From the last round.
     progress: parking_lot::Mutex<BTreeMap<Goal, PlanProgress>>,
+    checks: Checks,
 }
 
 /// What one round leaves to the next.
 #[derive(Default)]
 struct Memory {
     stalls: Stalls,
+    timers: Timers,
     /// The start of the balancing whose partitions are in `balance`.
     balance_of: Option<i64>,
     balance: Vec<PlannedPartition>,
@@ -93,6 +99,7 @@ impl Mover {
             previewing: tokio::sync::Mutex::default(),
             failure: parking_lot::Mutex::default(),
             progress: parking_lot::Mutex::default(),
+            checks: Checks::default(),
         })
     }
 
@@ -116,7 +123,7 @@ impl Mover {
             failures = if result.is_ok() { 0 } else { failures.saturating_add(1) };
             let failure = result.as_ref().err().filter(|_| failures >= FAILURES_MAX);
             let failure =
-                failure.map(|error| format!("the controller cannot start moves ({error})"));
+                failure.map(|error| format!("the controller cannot plan moves ({error})"));
             if let Some(failure) = failure.as_ref().filter(|_| failures == FAILURES_MAX) {
                 warn!("{failure}; retrying");
             }
@@ -134,23 +141,45 @@ impl Mover {
         let Ok(image) = self.store.image_as_controller() else {
             *memory = Memory::default();
             self.progress.lock().clear();
+            self.checks.forget();
             return Ok(Duration::MAX);
         };
         let plans = self.with_balance(&image, memory).await?;
-        if plans_of(&image).is_idle() {
+        let (config, wall_ms) = (self.dynamic.at(&image).config.healing, self.admin.time_ms());
+        let (stored, basis) = (plans_of(&image), Basis::of(&image, wall_ms));
+        let pause_left = stored.pause_left_ms(wall_ms).map_or(Duration::MAX, Duration::from_millis);
+        let interval = Duration::from_millis(config.check_interval_ms()).min(pause_left);
+        if stored.moves.is_empty() && stored.running().all(|plan| plan.goal.is_healing()) {
             memory.stalls = Stalls::default();
-            return Ok(Duration::MAX);
+            if let Some(left) = self.checks.time_to_next(&basis) {
+                return Ok(left.min(interval));
+            }
+            let has_no_state = stored.is_idle() && stored.absent_ms.is_empty();
+            if has_no_state && (config.mode == HealingMode::Off || has_one_broker(&image)) {
+                memory.timers = Timers::default();
+                self.checks.record(basis, config, HealingCheck::default());
+                return Ok(interval);
+            }
         }
         let survey = self.surveyor.survey(&image).await?;
-        memory.stalls.observe(&survey, &plans.moves, monotonic_ms());
+        let (suspension, timers) = (basis.suspension.clone(), memory.timers.clone());
+        let input =
+            HealingInput { config, suspension, monotonic_ms: monotonic_ms(), wall_ms, timers };
+        memory.stalls.observe(&survey, &plans.moves, input.monotonic_ms);
         let round = tasks::block_in_place(|| {
-            round::decide(&survey, &plans, &memory.balance, &memory.stalls)
+            round::decide(&survey, &plans, &memory.balance, &memory.stalls, &input)
         });
+        // The survey may have waited for the coordinators, or for a broker that has since gone.
+        if Basis::of(&self.newest_image(), wall_ms) != basis {
+            return Ok(Duration::ZERO);
+        }
         self.note_progress(&round);
         let ops = self.store.reassignment_ops(&image, &round.reassignments)?;
         self.store.write(&image, &round.plans, ops).await?;
         log_moves(&survey, &round);
-        log_plans(&plans_of(&image), &round.plans);
+        log_plans(&stored, &round.plans);
+        memory.timers = round.timers;
+        self.checks.record(basis, config, round.healing);
         if !round.elections.is_empty() {
             let mut asked = PerPartition::new();
             for name in round.elections {
@@ -159,7 +188,11 @@ impl Mover {
             // The next round repeats those that fail.
             self.admin.elect_leaders(ElectionType::Preferred, asked).await;
         }
-        Ok(if round.plans.moves.is_empty() { WAITING_INTERVAL } else { ROUND_INTERVAL })
+        Ok(interval.min(if round.plans.moves.is_empty() {
+            WAITING_INTERVAL
+        } else {
+            ROUND_INTERVAL
+        }))
     }
 
     /// Reads the pages of a balancing that runs, or deletes those of one that has ended. Returns
@@ -214,8 +247,13 @@ fn log_moves(survey: &Survey, round: &Round) {
     }
 }
 
-/// Logs the plans that have begun or ended.
+/// Logs the plans and pauses that have begun or ended.
 fn log_plans(before: &MovePlans, after: &MovePlans) {
+    match after.paused_until_ms {
+        same if same == before.paused_until_ms => {}
+        Some(until_ms) => info!(until_ms, "healing is paused"),
+        None => info!("the pause of healing has ended"),
+    }
     for plan in &after.plans {
         let (goal, total) = (plan.goal, plan.total);
         match (&plan.state, before.running_for(goal)) {

@@ -12,6 +12,7 @@ pub mod cluster_tree;
 pub mod config;
 pub mod coordination;
 pub mod handover;
+pub mod healing;
 pub mod http;
 pub mod http_client;
 pub mod internal_topics;

@@ -8,6 +8,7 @@ const COMMON: Order = &[
     ("backoff", &[]),
     ("bucket_report", &[]),
     ("quantities", &[]),
+    ("healing", &[]),
     ("latencies", &[]),
     ("clock", &[]),
     ("log_throttle", &[]),
@@ -85,13 +86,14 @@ const OPERATIONS: Order = &[
     ("record_text", &["registry"]),
     ("sql", &["record_text", "search"]),
     ("reassignment", &["topics"]),
+    ("healing", &[]),
     ("moves", &["history"]),
     ("drain", &["configs", "moves", "reassignment"]),
     ("balance", &["drain"]),
     ("replication_factor", &["balance"]),
     ("status", &["drain"]),
     ("health", &["history", "status"]),
-    ("why", &["bucket", "health", "lag", "mirror", "registry"]),
+    ("why", &["bucket", "healing", "health", "lag", "mirror", "registry"]),
 ];
 
 const COORDINATOR: Order = &[

@@ -1,15 +1,19 @@
-//! Serves operators' requests: starts, shows and cancels plans.
+//! Serves operators' requests: starts, shows and cancels plans, and pauses healing.
 
 use ottla_common::cluster_tree::{Goal, MovePlan, MovePlans, MoveWork, PlanState};
 use ottla_common::coordination::protocol::Op;
+use ottla_common::quantities::duration_text;
 use ottla_common::tasks;
 use ottla_common::types::BrokerId;
 use ottla_metadata::features::MetadataKind;
 use ottla_metadata::image::MetadataImage;
 use ottla_moves::balance::{self, Balance};
 use ottla_moves::drain::{self, NewDrain};
-use ottla_moves::requests::{MoveReply, MoveRequest, PlanReport};
+use ottla_moves::healing;
+use ottla_moves::limits::PAUSE_MS_MAX;
+use ottla_moves::requests::{HealingReport, MoveReply, MoveRequest, PlanReport};
 
+use super::checks::Basis;
 use super::store::{cordon_op, plans_of};
 use super::{Mover, leftovers, log_plans};
 use crate::admin::AdminError;
@@ -44,7 +48,13 @@ impl Mover {
     /// NOT_CONTROLLER on other brokers; REQUEST_TIMED_OUT if a write has lost a race or its answer.
     pub(crate) async fn serve(&self, request: MoveRequest) -> Result<MoveReply, AdminError> {
         let result = match request {
-            MoveRequest::Status => Ok(MoveReply::default()),
+            MoveRequest::Status => {
+                self.store.image_as_controller()?;
+                self.checks
+                    .wait_for(|| Basis::of(&self.newest_image(), self.admin.time_ms()))
+                    .await;
+                Ok(MoveReply::default())
+            }
             MoveRequest::PlanBalance => self.preview().await,
             _ => self.change(request).await,
         };
@@ -66,12 +76,16 @@ impl Mover {
             progress: progress.get(&plan.goal).filter(|_| plan.is_running()).cloned(),
             failure: self.failure.lock().clone().filter(|_| plan.is_running()),
         };
-        let configured = self.dynamic.at(&image).config.throttles.planned_rate;
+        let (config, wall_ms) = (&self.dynamic.at(&image).config, self.admin.time_ms());
         Ok(MoveReply {
             plans: plans.plans.iter().map(report).collect(),
-            bytes_per_second: plans.bytes_per_second().unwrap_or(configured),
+            bytes_per_second: plans.bytes_per_second().unwrap_or(config.throttles.planned_rate),
             leftover_throttles: leftovers::throttles(&image),
-
+            healing: HealingReport {
+                mode: config.healing.mode,
+                pause_left_ms: plans.pause_left_ms(wall_ms),
+                check: self.checks.result(&Basis::of(&image, wall_ms)),
+            },
             ..reply
         })
     }
@@ -85,7 +99,7 @@ impl Mover {
     async fn change(&self, request: MoveRequest) -> Result<MoveReply, Failure> {
         let mut memory = self.memory.lock().await;
         let image = self.store.image_as_controller()?;
-        let before = plans_of(&image);
+        let (before, wall_ms) = (plans_of(&image), self.admin.time_ms());
         let mut change =
             Change { plans: MovePlans::clone(&before), cordon: None, reply: MoveReply::default() };
         match request {
@@ -104,9 +118,22 @@ impl Mover {
             MoveRequest::Cancel { goal } => {
                 let goals = before.running().map(|plan| plan.goal);
                 for found in goals.filter(|found| goal.is_none_or(|goal| goal == *found)) {
-                    change.plans.cancel(found, "an operator asked for it");
+                    healing::overrule(
+                        &mut change.plans,
+                        found,
+                        "an operator asked for it",
+                        wall_ms,
+                    );
                 }
             }
+            MoveRequest::Pause { for_ms } if for_ms > PAUSE_MS_MAX => {
+                return Err(Failure::Refused(format!(
+                    "a pause lasts at most {}; for longer, set cluster.healing=plan",
+                    duration_text(PAUSE_MS_MAX)
+                )));
+            }
+            MoveRequest::Pause { for_ms } => healing::pause(&mut change.plans, for_ms, wall_ms),
+            MoveRequest::Resume => change.plans.paused_until_ms = None,
         }
         // A new plan must not show the progress of an earlier one.
         self.progress.lock().retain(|goal, _| before.running_for(*goal).is_some());

@@ -11,7 +11,7 @@ use ottla_common::types::{BrokerId, TopicPartition};
 use ottla_metadata::dynamic_config::DynamicConfig;
 use ottla_metadata::image::{MetadataImage, PartitionImage, TopicImage};
 use ottla_moves::survey::{
-    Availability, Disk, MoveLimits, PartialCopy, Survey, SurveyedBroker, SurveyedPartition,
+    Availability, Disk, MeasuredLog, MoveLimits, Survey, SurveyedBroker, SurveyedPartition,
 };
 use ottla_protocol::additions::{SPARE_BYTES_TAG, array_of};
 use ottla_protocol::messages::describe_log_dirs::DescribeLogDirsRequest;
@@ -115,9 +115,8 @@ fn partitions(image: &MetadataImage, answers: &Answers) -> Vec<SurveyedPartition
                 let bytes = log.partition_size;
                 if partition.complete.contains(&broker) {
                     partition.bytes = partition.bytes.max(Some(bytes));
-                } else {
-                    partition.partial.push(PartialCopy { broker, disk, bytes });
                 }
+                partition.logs.push(MeasuredLog { broker, disk, bytes });
             }
         }
     }
@@ -143,6 +142,6 @@ fn unmeasured(
         is_writable: true,
         needs_election: election.prefer().is_some(),
         bytes: None,
-        partial: Vec::new(),
+        logs: Vec::new(),
     }
 }

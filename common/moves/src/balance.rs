@@ -35,7 +35,7 @@ pub fn plan(survey: &Survey, plans: &MovePlans) -> Result<Balance, String> {
     let loads = Loads::new(survey, &[]);
     let open = loads.brokers.iter().filter(|(_, load)| load.broker.takes_replicas());
     let targets = open.map(|(id, load)| {
-        let rooms = load.rooms().map(|(_, room)| room).collect();
+        let rooms = load.rooms(survey.limits.ceiling()).map(|(_, room)| room).collect();
         Target { id: id.0, rack: load.broker.rack.clone(), rooms }
     });
     let targets: Vec<Target> = targets.collect();
@@ -76,7 +76,13 @@ pub fn plan(survey: &Survey, plans: &MovePlans) -> Result<Balance, String> {
 }
 
 fn check_settled(survey: &Survey, plans: &MovePlans) -> Result<(), String> {
-    if let Some(plan) = plans.running().next() {
+    if let Some(moved) = plans.moves.iter().find(|moved| moved.goal.is_healing()) {
+        return Err(format!(
+            "{} is in progress; wait for it, or stop it with \"ottla cluster pause\"",
+            moved.goal
+        ));
+    }
+    if let Some(plan) = plans.running().find(|plan| !plan.goal.is_healing()) {
         return Err(format!("{} is in progress (\"ottla cluster moves\" shows it)", plan.goal));
     }
     let moving = survey.partitions.iter().filter(|partition| partition.is_reassigning());
@@ -185,7 +191,7 @@ pub(crate) fn enqueue<'a>(
                 obstacles.add(Obstacle::Unavailable(to), partition);
                 break;
             }
-            let Some(disk) = loads.reserve(to, partition) else {
+            let Some(disk) = loads.reserve(to, partition, survey.limits.ceiling()) else {
                 obstacles.full.insert(to);
                 obstacles.add(Obstacle::NoRoom, partition);
                 break;

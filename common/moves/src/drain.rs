@@ -1,5 +1,5 @@
-//! Finds other brokers for the replicas of those that are being drained. Every round does so
-//! again, so a drain adapts to brokers that die and disks that fill.
+//! Finds other brokers for the replicas of those that are being drained or replaced. Every round
+//! does so again, so a drain adapts to brokers that die and disks that fill.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -10,7 +10,7 @@ use ottla_common::types::BrokerId;
 use crate::load::{BrokerLoad, Loads};
 use crate::obstacles::{Obstacle, Obstacles, names};
 use crate::queue::{Queue, ReadyMove};
-use crate::survey::{Availability, Survey, SurveyedPartition};
+use crate::survey::{Availability, Ceiling, Survey, SurveyedPartition};
 
 #[derive(Clone, Copy, Debug)]
 pub struct NewDrain {
@@ -45,6 +45,7 @@ pub fn begin(survey: &Survey, before: &MovePlans, new: NewDrain) -> Result<Begun
     };
     let mut plans = before.clone();
     plans.insert(plan.clone());
+    plans.supersede_healing(goal);
     let loads = Loads::new(survey, &plans.moves);
     let drained = drained_brokers(&plans);
     plans.racks = usable_racks(&loads, before, &drained);
@@ -53,7 +54,9 @@ pub fn begin(survey: &Survey, before: &MovePlans, new: NewDrain) -> Result<Begun
     }
     let [mut without, mut with] = [before, &plans].map(|plans| {
         let mut queue = Queue::new(plans);
-        enqueue(survey, plans, &mut loads.clone(), &mut queue);
+        let healing = plans.running().map(|plan| plan.goal).filter(|goal| goal.is_healing());
+        let replaced = healing.filter_map(Goal::emptied_broker).collect();
+        enqueue(survey, plans, &replaced, &mut loads.clone(), &mut queue);
         queue
     });
     for other in drained.into_iter().map(Goal::Drain) {
@@ -64,7 +67,7 @@ pub fn begin(survey: &Survey, before: &MovePlans, new: NewDrain) -> Result<Begun
     plan.total = with.of(goal).work;
     let has_work = plan.total.partitions > 0;
     if !has_work {
-        plans.plans.clone_from(&before.plans);
+        (plans.plans, plans.moves) = (before.plans.clone(), before.moves.clone());
     }
     if has_work || survey.broker(broker).takes_replicas() {
         plans.cancel(Goal::Balance, format!("{goal} has taken its place"));
@@ -102,7 +105,7 @@ fn usable_racks(
 pub(crate) fn drained_brokers(plans: &MovePlans) -> BTreeSet<BrokerId> {
     let broker = |plan: &MovePlan| match plan.goal {
         Goal::Drain(broker) => Some(broker),
-        Goal::Balance => None,
+        _ => None,
     };
     plans.running().filter_map(broker).collect()
 }
@@ -114,15 +117,23 @@ fn is_candidate(id: BrokerId, load: &BrokerLoad<'_>, drained: &BTreeSet<BrokerId
         && !drained.contains(&id)
 }
 
-/// Adds the rest of all drains: first the partitions with the fewest copies, then the largest,
-/// which are the hardest to fit.
+/// Adds the rest of all drains and replacements: first the partitions with the fewest copies, then
+/// the largest, which are the hardest to fit.
 pub(crate) fn enqueue<'a>(
     survey: &'a Survey,
     plans: &MovePlans,
+    replaced: &BTreeSet<BrokerId>,
     loads: &mut Loads<'a>,
     queue: &mut Queue<'a>,
 ) {
-    let drains = Drains { survey, drained: drained_brokers(plans), racks: &plans.racks };
+    let drains = Drains {
+        survey,
+        drained: &drained_brokers(plans) | replaced,
+        replaced,
+        racks: plans.racks.iter().map(String::as_str).collect(),
+        all_racks: survey.members.iter().filter_map(|id| survey.rack(*id)).collect(),
+    };
+    let goal_of = |id| if replaced.contains(&id) { Goal::Replace(id) } else { Goal::Drain(id) };
     let is_drained = |id: &&BrokerId| drains.drained.contains(id);
     let concerned = survey.partitions.iter().filter(|partition| {
         partition.replicas.iter().chain(&partition.removing).any(|id| is_drained(&id))
@@ -132,7 +143,7 @@ pub(crate) fn enqueue<'a>(
     for partition in concerned {
         for &from in partition.removing.iter().filter(is_drained) {
             let is_foreign = !queue.is_taken(partition);
-            let remainder = queue.of(Goal::Drain(from));
+            let remainder = queue.of(goal_of(from));
             let missing = partition.adding.iter().map(|id| partition.missing_on(*id)).max();
             remainder.add(partition, missing.unwrap_or(0));
             if is_foreign {
@@ -144,12 +155,12 @@ pub(crate) fn enqueue<'a>(
         leaving.sort_by_key(|id| partition.complete.contains(id));
         let mut present = partition.replicas.clone();
         for from in leaving {
-            let (goal, bytes) = (Goal::Drain(from), partition.bytes.unwrap_or(0));
+            let (goal, bytes) = (goal_of(from), partition.bytes.unwrap_or(0));
             let remainder = queue.of(goal);
             remainder.add(partition, bytes);
             let vacancy = Vacancy { partition, from, staying: &staying, present: &present };
             if let Some(to) = drains.replacement(&vacancy, loads, &mut remainder.obstacles)
-                && let Some(disk) = loads.reserve(to, partition)
+                && let Some(disk) = loads.reserve(to, partition, survey.limits.ceiling())
             {
                 let is_shared = |id| {
                     survey.rack(id).is_some_and(|rack| {
@@ -170,8 +181,13 @@ pub(crate) fn enqueue<'a>(
 
 struct Drains<'a> {
     survey: &'a Survey,
+    /// Includes the replaced brokers.
     drained: BTreeSet<BrokerId>,
-    racks: &'a BTreeSet<String>,
+    replaced: &'a BTreeSet<BrokerId>,
+    /// The racks that a drain waits for.
+    racks: BTreeSet<&'a str>,
+    /// Those that a replacement waits for: only an operator may give up a rack.
+    all_racks: BTreeSet<&'a str>,
 }
 
 /// A replica that needs another broker.
@@ -213,16 +229,27 @@ impl Drains<'_> {
                 candidates.retain(|(_, load)| !is_in(load, taken));
                 break;
             }
-            if let Some(rack) = self.racks.iter().find(|rack| !taken.contains(&rack.as_str())) {
-                obstacles.add(Obstacle::RackAway(rack.clone()), partition);
+            let unused = |racks: &BTreeSet<&str>| {
+                racks.iter().find(|rack| !taken.contains(rack)).map(ToString::to_string)
+            };
+            let obstacle = if self.replaced.contains(&from) {
+                unused(&self.all_racks).map(|rack| Obstacle::NoOtherBrokerInRack(Some(rack)))
+            } else {
+                unused(&self.racks).map(Obstacle::RackAway)
+            };
+            if let Some(obstacle) = obstacle {
+                obstacles.add(obstacle, partition);
                 return None;
             }
         }
+        let ceiling = self.survey.limits.ceiling();
+        let fits = |load: &BrokerLoad<'_>, ceiling| load.place_for(partition, ceiling).is_some();
         let best = (candidates.iter())
-            .filter(|(_, load)| load.broker.takes_replicas() && load.place_for(partition).is_some())
+            .filter(|(_, load)| load.broker.takes_replicas() && fits(load, ceiling))
             .min_by_key(|(id, load)| {
                 let shares_rack = (is_in(load, &used), is_in(load, &used_now));
-                (shares_rack, load.has_stall, partition.missing_on(**id), load.replicas)
+                let is_full = !fits(load, Ceiling::strict(ceiling.percent));
+                (shares_rack, is_full, load.has_stall, partition.missing_on(**id), load.replicas)
             });
         if let Some((id, _)) = best {
             return Some(**id);

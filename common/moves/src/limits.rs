@@ -38,3 +38,22 @@ pub(crate) const STALL_BYTES: u64 = 16 << 20;
 
 /// How many partitions or disks a message names.
 pub(crate) const NAMED_MAX: usize = 5;
+
+/// A relief ends this far below the disk limit, and fills other disks only up to there. They are
+/// filled up to the limit for a disk that is this far above it.
+pub(crate) const RELIEF_MARGIN_PERCENT: i64 = 5;
+
+/// A broker is filled only up to this far below the disk limit, so that no relief follows soon.
+pub(crate) const FILL_MARGIN_PERCENT: i64 = 10;
+
+/// How many replicas one round chooses to fill brokers. The size of the others is estimated.
+pub(crate) const FILL_CHOICES_MAX: usize = 4000;
+
+/// How many partitions of a topic are compared for each of these choices.
+pub(crate) const FILL_SAMPLE_SIZE: usize = 16;
+
+/// How long healing pauses when an operator cancels one of its plans.
+pub(crate) const CANCELLATION_PAUSE_MS: u64 = 3_600_000;
+
+/// The longest pause: a week. A mistyped unit must not turn healing off for good.
+pub const PAUSE_MS_MAX: u64 = 7 * 24 * 3_600_000;

@@ -1,13 +1,13 @@
 //! What the brokers will hold once all replicas have caught up, and so which disks have room.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_common::cluster_tree::ReplicaMove;
 use ottla_common::quantities::{size_text, some_of};
 use ottla_common::types::BrokerId;
 
 use crate::limits::{NAMED_MAX, OVERRUN_PERCENT, REPLICA_OVERHEAD_BYTES};
-use crate::survey::{Disk, Survey, SurveyedBroker, SurveyedPartition};
+use crate::survey::{Ceiling, Disk, Survey, SurveyedBroker, SurveyedPartition};
 
 /// Replicas that leave a disk count until they are gone, so moves fit in any order.
 #[derive(Clone, Debug)]
@@ -17,32 +17,49 @@ pub(crate) struct BrokerLoad<'a> {
     /// Whether a move to it is stalled.
     pub has_stall: bool,
     pub replicas: usize,
+    /// How many of these are preferred leaders.
+    pub leaders: usize,
     /// The bytes that have yet to arrive, by disk.
     incoming: Vec<i64>,
-    max_percent: i64,
+}
+
+/// Where a new replica fits.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Place {
+    /// An index into the broker's disks.
+    disk: usize,
+    needed: i64,
+    pub room: i64,
 }
 
 impl BrokerLoad<'_> {
     /// The index and the room of each disk that is not cordoned.
-    pub(crate) fn rooms(&self) -> impl Iterator<Item = (usize, i64)> {
+    pub(crate) fn rooms(&self, ceiling: Ceiling) -> impl Iterator<Item = (usize, i64)> {
         let disks = self.broker.disks.iter().zip(&self.incoming).enumerate();
         let open = disks.filter(|(_, (disk, _))| !disk.is_cordoned);
-        open.map(|(index, (disk, incoming))| (index, disk.room(*incoming, self.max_percent)))
+        open.map(move |(index, (disk, incoming))| (index, disk.room(*incoming, ceiling)))
     }
 
-    fn roomiest(&self) -> Option<(usize, i64)> {
-        self.rooms().max_by_key(|(_, room)| *room)
+    fn roomiest(&self, ceiling: Ceiling) -> Option<(usize, i64)> {
+        self.rooms(ceiling).max_by_key(|(_, room)| *room)
     }
 
-    /// The disk for a new replica and the space that it needs there, if it fits. A broker continues
-    /// a log that it still has.
-    pub(crate) fn place_for(&self, partition: &SurveyedPartition) -> Option<(usize, i64)> {
-        let (index, room) = match partition.copy_on(self.id) {
-            Some(copy) => self.rooms().find(|(index, _)| *index == copy.disk)?,
-            None => self.roomiest()?,
+    /// A broker continues a log that it still has.
+    pub(crate) fn place_for(
+        &self,
+        partition: &SurveyedPartition,
+        ceiling: Ceiling,
+    ) -> Option<Place> {
+        let (disk, room) = match partition.copy_on(self.id) {
+            Some(copy) => self.rooms(ceiling).find(|(index, _)| *index == copy.disk)?,
+            None => self.roomiest(ceiling)?,
         };
         let needed = partition.missing_on(self.id) + REPLICA_OVERHEAD_BYTES;
-        (needed <= room || partition.complete.contains(&self.id)).then_some((index, needed))
+        (needed <= room || partition.complete.contains(&self.id)).then_some(Place {
+            disk,
+            needed,
+            room,
+        })
     }
 
     fn disk_at(&self, log_dir: &str) -> Option<usize> {
@@ -53,25 +70,15 @@ impl BrokerLoad<'_> {
 #[derive(Clone, Debug)]
 pub(crate) struct Loads<'a> {
     pub brokers: BTreeMap<BrokerId, BrokerLoad<'a>>,
-    max_percent: i64,
+    ceiling: Ceiling,
 }
 
 impl<'a> Loads<'a> {
     pub(crate) fn new(survey: &'a Survey, moves: &[ReplicaMove]) -> Self {
-        let max_percent = survey.limits.disk_max_percent;
-        let brokers = survey.brokers.iter().map(|(id, broker)| {
+        let ceiling = survey.limits.ceiling();
+        let brokers = survey.brokers.iter().map(|(&id, broker)| {
             let incoming = vec![0; broker.disks.len()];
-            (
-                *id,
-                BrokerLoad {
-                    id: *id,
-                    broker,
-                    has_stall: false,
-                    replicas: 0,
-                    incoming,
-                    max_percent,
-                },
-            )
+            (id, BrokerLoad { id, broker, has_stall: false, replicas: 0, leaders: 0, incoming })
         });
         let mut brokers: BTreeMap<_, _> = brokers.collect();
         let chosen: BTreeMap<_, _> =
@@ -80,6 +87,7 @@ impl<'a> Loads<'a> {
             for &id in &partition.replicas {
                 let Some(load) = brokers.get_mut(&id) else { continue };
                 load.replicas += 1;
+                load.leaders += usize::from(partition.replicas.first() == Some(&id));
                 if partition.complete.contains(&id) {
                     continue;
                 }
@@ -87,13 +95,25 @@ impl<'a> Loads<'a> {
                 let bytes = partition.bytes.or(moved.map(|moved| moved.bytes)).unwrap_or(0);
                 let disk = (copy.map(|copy| copy.disk))
                     .or_else(|| load.disk_at(&moved?.log_dir))
-                    .or_else(|| load.roomiest().map(|(index, _)| index));
+                    .or_else(|| load.roomiest(ceiling).map(|(index, _)| index));
                 if let Some(incoming) = disk.and_then(|disk| load.incoming.get_mut(disk)) {
                     *incoming += (bytes - copy.map_or(0, |copy| copy.bytes)).max(0);
                 }
             }
         }
-        Self { brokers, max_percent }
+        Self { brokers, ceiling }
+    }
+
+    /// The brokers that take replicas, in the order of their IDs.
+    pub(crate) fn open_brokers(&self, drained: &BTreeSet<BrokerId>) -> Vec<BrokerId> {
+        let open = self.brokers.values().filter(|load| load.broker.takes_replicas());
+        open.map(|load| load.id).filter(|id| !drained.contains(id)).collect()
+    }
+
+    /// Whether an empty replica would fit.
+    pub(crate) fn has_room(&self, broker: BrokerId, ceiling: Ceiling) -> bool {
+        let roomiest = self.brokers.get(&broker).and_then(|load| load.roomiest(ceiling));
+        roomiest.is_some_and(|(_, room)| room >= REPLICA_OVERHEAD_BYTES)
     }
 
     /// Adds a new replica to a broker, if it fits.
@@ -101,12 +121,25 @@ impl<'a> Loads<'a> {
         &mut self,
         broker: BrokerId,
         partition: &SurveyedPartition,
+        ceiling: Ceiling,
     ) -> Option<&'a Disk> {
         let load = self.brokers.get_mut(&broker)?;
-        let (index, needed) = load.place_for(partition)?;
+        let place = load.place_for(partition, ceiling)?;
         load.replicas += 1;
-        *load.incoming.get_mut(index)? += needed;
-        load.broker.disks.get(index)
+        *load.incoming.get_mut(place.disk)? += place.needed;
+        load.broker.disks.get(place.disk)
+    }
+
+    /// Takes a replica that is to leave out of its broker's count. Its space stays in use.
+    pub(crate) fn release(&mut self, broker: BrokerId) {
+        self.brokers
+            .entry(broker)
+            .and_modify(|load| load.replicas = load.replicas.saturating_sub(1));
+    }
+
+    pub(crate) fn pass_leadership(&mut self, from: BrokerId, to: BrokerId) {
+        self.brokers.entry(from).and_modify(|load| load.leaders = load.leaders.saturating_sub(1));
+        self.brokers.entry(to).and_modify(|load| load.leaders += 1);
     }
 
     /// Takes a move off its disk if that would end clearly above the limit. Returns whether it did.
@@ -116,7 +149,8 @@ impl<'a> Loads<'a> {
         let index = copy.map(|copy| copy.disk).or_else(|| load.disk_at(&moved.log_dir));
         let mut disks = load.broker.disks.iter().zip(&mut load.incoming);
         let Some((disk, incoming)) = index.and_then(|index| disks.nth(index)) else { return false };
-        let is_overrun = disk.room(*incoming, self.max_percent + OVERRUN_PERCENT) < 0;
+        let ceiling = Ceiling { percent: self.ceiling.percent + OVERRUN_PERCENT, ..self.ceiling };
+        let is_overrun = disk.room(*incoming, ceiling) < 0;
         if is_overrun {
             *incoming -= partition.missing_on(moved.to);
         }
@@ -127,7 +161,7 @@ impl<'a> Loads<'a> {
     pub(crate) fn figures(&self, brokers: &[BrokerId]) -> String {
         let mut texts = Vec::new();
         for (id, load) in self.brokers.iter().filter(|(id, _)| brokers.contains(id)) {
-            for (index, room) in load.rooms() {
+            for (index, room) in load.rooms(self.ceiling) {
                 let Some(disk) = load.broker.disks.get(index) else { continue };
                 let used = (disk.total_bytes - disk.free_bytes) as f64;
                 let has_several = load.broker.disks.len() > 1;
@@ -140,7 +174,7 @@ impl<'a> Loads<'a> {
                 ));
             }
         }
-        let (limit, disks) = (self.max_percent, some_of(&texts, NAMED_MAX));
+        let (limit, disks) = (self.ceiling.percent, some_of(&texts, NAMED_MAX));
         format!("Moves fill a disk to at most {limit} % (cluster.moves.disk.max.percent): {disks}")
     }
 }

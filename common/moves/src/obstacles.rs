@@ -17,6 +17,8 @@ pub(crate) enum Obstacle {
     NoOtherBroker,
     /// No broker of this rack takes replicas now, and any other would cost the partition a rack.
     RackAway(String),
+    /// Healing has no broker for the replica, in this rack or in one that the partition lacks.
+    NoOtherBrokerInRack(Option<String>),
     /// The broker that is to get the replica.
     Unavailable(BrokerId),
     NoRoom,
@@ -25,10 +27,16 @@ pub(crate) enum Obstacle {
     Stalled(BrokerId),
     /// The new replica is in sync, and the reassignment does not end.
     Unfinished,
+    /// A relief finds no disk that would stay below this percentage.
+    OthersFull(i64),
+    OutOfSync,
+    /// Without this broker, healing cannot tell what is left to move.
+    Awaited(BrokerId),
+    Balancing,
 }
 
 /// The partitions that each obstacle holds up.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Obstacles<'a> {
     partitions: BTreeMap<Obstacle, Vec<&'a SurveyedPartition>>,
     /// The brokers behind [`Obstacle::NoRoom`].
@@ -38,6 +46,11 @@ pub(crate) struct Obstacles<'a> {
 impl<'a> Obstacles<'a> {
     pub(crate) fn add(&mut self, obstacle: Obstacle, partition: &'a SurveyedPartition) {
         self.partitions.entry(obstacle).or_default().push(partition);
+    }
+
+    /// For an obstacle that holds up no partition in particular.
+    pub(crate) fn add_general(&mut self, obstacle: Obstacle) {
+        self.partitions.entry(obstacle).or_default();
     }
 
     pub(crate) fn texts(&self, loads: &Loads<'_>) -> Vec<String> {
@@ -64,7 +77,7 @@ impl<'a> Obstacles<'a> {
             Obstacle::Unmeasured => {
                 format!("no in-sync replica of {names} has told the controller its size")
             }
-            Obstacle::NoOtherBroker => format!(
+            Obstacle::NoOtherBroker | Obstacle::NoOtherBrokerInRack(None) => format!(
                 "{names} {is} on every other broker that takes replicas; add a broker, or reduce \
                  the replicas"
             ),
@@ -72,15 +85,20 @@ impl<'a> Obstacles<'a> {
                 "no broker of rack {rack} can take {names}; start one, or cancel all drains and \
                  request them again to use the other racks"
             ),
+            Obstacle::NoOtherBrokerInRack(Some(rack)) => format!(
+                "no other broker can take {names} and keep the racks apart; start or add one in \
+                 rack {rack}"
+            ),
             Obstacle::Unavailable(id) => {
-                let state = match loads.brokers.get(id).map(|load| load.broker.availability) {
-                    Some(Availability::Up) => "is cordoned",
-                    Some(Availability::Silent) => "does not answer the controller",
-                    Some(Availability::DirectoryOffline) => "has a log directory that is offline",
-                    Some(Availability::Down) | None => "is down",
-                };
-                format!("broker {id}, which is to get {names}, {state}")
+                format!("broker {id}, which is to get {names}, {}", state_of(*id, loads))
             }
+            Obstacle::Awaited(id) => format!("broker {id} {}", state_of(*id, loads)),
+            Obstacle::Balancing => "a balancing has to end first".to_owned(),
+            Obstacle::OutOfSync => format!("the replicas of {names} have to be in sync first"),
+            Obstacle::OthersFull(percent) => format!(
+                "{names} would fill the other brokers' disks beyond {percent} %; free space, or \
+                 add a broker (with racks, in the same rack)"
+            ),
             Obstacle::NoRoom => format!(
                 "there is no room for {} ({}): {names}. {}. Free space, or add a broker (with \
                  racks, in the rack of these)",
@@ -99,6 +117,16 @@ impl<'a> Obstacles<'a> {
                 duration_text(STALL_MS)
             ),
         }
+    }
+}
+
+/// Why a broker takes no replicas.
+fn state_of(id: BrokerId, loads: &Loads<'_>) -> &'static str {
+    match loads.brokers.get(&id).map(|load| load.broker.availability) {
+        Some(Availability::Up) => "is cordoned",
+        Some(Availability::Silent) => "does not answer the controller",
+        Some(Availability::DirectoryOffline) => "has a log directory that is offline",
+        Some(Availability::Down) | None => "is down",
     }
 }
 

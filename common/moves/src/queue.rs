@@ -1,12 +1,14 @@
-//! What is left of the running plans. `drain` and `balance` fill the queue in each round, and
-//! `round` starts as much of it as the limits allow.
+//! What is left of the running plans. `drain`, `balance` and `healing` fill the queue in each
+//! round, and `round` starts as much of it as the limits allow.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_common::cluster_tree::{Goal, MovePlans, MoveWork, PartitionKey, ReplicaMove};
 use ottla_common::types::BrokerId;
 
+use crate::load::Loads;
 use crate::obstacles::{Obstacle, Obstacles};
+use crate::requests::PlanProgress;
 use crate::survey::{Disk, SurveyedPartition};
 
 /// A move that could start now.
@@ -29,7 +31,7 @@ impl ReadyMove<'_> {
     }
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Remainder<'a> {
     /// Includes the moves in progress.
     pub work: MoveWork,
@@ -45,9 +47,14 @@ impl Remainder<'_> {
         self.work.bytes += bytes;
         self.unmeasured += usize::from(partition.bytes.is_none());
     }
+
+    pub(crate) fn progress(&self, loads: &Loads<'_>) -> PlanProgress {
+        let obstacles = self.obstacles.texts(loads);
+        PlanProgress { left: self.work, unmeasured: self.unmeasured, obstacles }
+    }
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Queue<'a> {
     /// The most urgent first. All of them fit together.
     pub ready: Vec<ReadyMove<'a>>,
@@ -71,25 +78,50 @@ impl<'a> Queue<'a> {
         self.taken.contains(&partition.key)
     }
 
+    /// Keeps further moves away from these partitions.
+    pub(crate) fn exclude(&mut self, partitions: impl Iterator<Item = PartitionKey>) {
+        self.taken.extend(partitions);
+    }
+
     /// Adds a move that has room, unless its partition cannot move now.
     pub(crate) fn offer(&mut self, offered: ReadyMove<'a>) {
         let ReadyMove { goal, partition, from, .. } = offered;
         if !self.taken.insert(partition.key) {
             return;
         }
-        // A reassignment to a broker that has died never ends, so a drain redirects it.
-        let redirects = partition.adding.contains(&from) && !partition.complete.contains(&from);
-        let obstacle = if !partition.is_writable {
-            Obstacle::Flawed
-        } else if partition.leader.is_none() {
-            Obstacle::NoLeader
-        } else if partition.bytes.is_none() {
-            Obstacle::Unmeasured
-        } else if partition.is_reassigning() && !redirects {
-            Obstacle::Reassigning
-        } else {
-            return self.ready.push(offered);
-        };
-        self.of(goal).obstacles.add(obstacle, partition);
+        // A reassignment to a broker that has died never ends, so an operator's drain redirects it.
+        let redirects = !goal.is_healing()
+            && partition.adding.contains(&from)
+            && !partition.complete.contains(&from);
+        match obstacle_of(partition) {
+            None => self.ready.push(offered),
+            Some(Obstacle::Reassigning) if redirects => self.ready.push(offered),
+            Some(obstacle) => self.of(goal).obstacles.add(obstacle, partition),
+        }
+    }
+
+    /// Why a relief or a filling has to choose another replica. The old log would stay on its disk
+    /// as long as one of the other replicas is behind.
+    pub(crate) fn obstacle_to_healing(
+        &self,
+        partition: &SurveyedPartition,
+        from: BrokerId,
+    ) -> Option<Obstacle> {
+        let is_behind = |id: &BrokerId| *id != from && !partition.complete.contains(id);
+        obstacle_of(partition)
+            .or_else(|| self.is_taken(partition).then_some(Obstacle::Reassigning))
+            .or_else(|| partition.replicas.iter().any(is_behind).then_some(Obstacle::OutOfSync))
+    }
+}
+
+fn obstacle_of(partition: &SurveyedPartition) -> Option<Obstacle> {
+    if !partition.is_writable {
+        Some(Obstacle::Flawed)
+    } else if partition.leader.is_none() {
+        Some(Obstacle::NoLeader)
+    } else if partition.bytes.is_none() {
+        Some(Obstacle::Unmeasured)
+    } else {
+        partition.is_reassigning().then_some(Obstacle::Reassigning)
     }
 }

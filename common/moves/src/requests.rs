@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use ottla_common::cluster_tree::{Goal, MovePlan, MoveWork};
+use ottla_common::healing::HealingMode;
 use ottla_common::types::BrokerId;
 use serde::{Deserialize, Serialize};
 
@@ -31,6 +32,11 @@ pub enum MoveRequest {
     Cancel {
         goal: Option<Goal>,
     },
+    /// Pauses healing from now on, and cancels its plans.
+    Pause {
+        for_ms: u64,
+    },
+    Resume,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -43,6 +49,7 @@ pub struct MoveReply {
     /// The topics that Kafka's configs throttle although no operator is reassigning them, with the
     /// lowest rate.
     pub leftover_throttles: BTreeMap<String, u64>,
+    pub healing: HealingReport,
     /// Only in the reply that has planned it.
     pub balance: Option<BalanceSummary>,
     /// Why the cluster's state does not allow the request. Nothing was changed.
@@ -88,6 +95,41 @@ pub struct PlanProgress {
     pub unmeasured: usize,
     /// Why some of that cannot move now.
     pub obstacles: Vec<String>,
+}
+
+/// The state of healing, besides its plans.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct HealingReport {
+    pub mode: HealingMode,
+    pub pause_left_ms: Option<u64>,
+    /// `None` until the controller has checked the cluster with its present brokers and configs.
+    pub check: Option<HealingCheck>,
+}
+
+impl HealingReport {
+    /// The proposals, unless healing is paused or suspended.
+    pub fn due_proposals(&self) -> impl Iterator<Item = &Proposal> {
+        let is_held =
+            |check: &HealingCheck| self.pause_left_ms.is_some() || check.suspension.is_some();
+        self.check.iter().filter(move |check| !is_held(check)).flat_map(|check| &check.proposals)
+    }
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct HealingCheck {
+    /// Why the state of the cluster lets no moves start.
+    pub suspension: Option<String>,
+    pub proposals: Vec<Proposal>,
+    /// What is not due yet, or is no case for healing.
+    pub notes: Vec<String>,
+}
+
+/// A goal that is due and has no plan, because healing may not act or nothing can move.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Proposal {
+    pub goal: Goal,
+    pub can_start: bool,
+    pub progress: PlanProgress,
 }
 
 /// What balancing a cluster changes.

@@ -12,6 +12,7 @@ use ottla_common::cluster_tree::{
 use ottla_common::quantities::count_of;
 use ottla_common::types::{BrokerId, TopicId, TopicPartition};
 
+use crate::healing::{self, Healing, HealingInput, Timers};
 use crate::limits::{
     MOVES_MAX, MOVES_PER_BROKER_MAX, MOVES_PER_BROKER_MIN, STALL_BYTES, STALL_MS, WINDOW_BYTES_MAX,
     WRITTEN_PARTITIONS_MAX,
@@ -19,7 +20,7 @@ use crate::limits::{
 use crate::load::Loads;
 use crate::obstacles::Obstacle;
 use crate::queue::Queue;
-use crate::requests::PlanProgress;
+use crate::requests::{HealingCheck, PlanProgress};
 use crate::stalls::Stalls;
 use crate::survey::{Availability, Survey, SurveyedPartition};
 use crate::{balance, drain};
@@ -35,6 +36,9 @@ pub struct Round {
     /// The partitions whose preferred leaders are to be elected.
     pub elections: Vec<TopicPartition>,
     pub progress: BTreeMap<Goal, PlanProgress>,
+    pub healing: HealingCheck,
+    /// For the next round, if this one is written.
+    pub timers: Timers,
 }
 
 /// `balance` has the partitions of [`Goal::Balance`], if that runs.
@@ -43,31 +47,43 @@ pub fn decide(
     plans: &MovePlans,
     balance: &[PlannedPartition],
     stalls: &Stalls,
+    input: &HealingInput,
 ) -> Round {
     let round = Round { plans: plans.clone(), ..Round::default() };
     let mut decision = Decision { survey, stalls, round, topics: BTreeSet::new(), written: 0 };
-    decision.note_changes();
+    decision.note_changes(input.wall_ms);
+    let mut healing = Healing::review(survey, input, &mut decision.round.plans);
+    let replaced = healing.replaced_brokers(&decision.round.plans);
     let mut loads = Loads::new(survey, &decision.round.plans.moves);
-    let mut queue = Queue::new(&decision.round.plans);
-    decision.review_moves(&mut loads, &mut queue);
-    let (plans, mut planned) = (&decision.round.plans, loads.clone());
-    drain::enqueue(survey, plans, &mut planned, &mut queue);
+    let mut in_progress = Queue::new(&decision.round.plans);
+    decision.review_moves(&mut loads, &mut in_progress);
+    let plans = &decision.round.plans;
     let balance = plans.running_for(Goal::Balance).map_or(&[][..], |_| balance);
-    let elsewhere = balance::enqueue(survey, balance, &mut planned, &mut queue);
-    decision.start_moves(&queue);
+    let enqueue = |replaced: &BTreeSet<BrokerId>| {
+        let (mut planned, mut queue) = (loads.clone(), in_progress.clone());
+        drain::enqueue(survey, plans, replaced, &mut planned, &mut queue);
+        let elsewhere = balance::enqueue(survey, balance, &mut planned, &mut queue);
+        (planned, queue, elsewhere)
+    };
+    let (mut planned, mut queue, elsewhere) = enqueue(&replaced);
+    // Moves that are only proposed must take neither room nor partitions from an operator's plans.
+    let mut without_healing = (!healing.is_active)
+        .then(|| if replaced.is_empty() { queue.clone() } else { enqueue(&BTreeSet::new()).1 });
+    healing.enqueue(plans, balance, &mut planned, &mut queue);
+    healing.begin(&mut decision.round.plans, &mut queue, &loads);
+    decision.start_moves(without_healing.as_ref().unwrap_or(&queue));
     let goals: Vec<Goal> = decision.round.plans.running().map(|plan| plan.goal).collect();
     for goal in goals {
-        let remainder = queue.of(goal);
-        let (left, obstacles) = (remainder.work, remainder.obstacles.texts(&loads));
-        let progress = PlanProgress { left, unmeasured: remainder.unmeasured, obstacles };
-        decision.round.progress.insert(goal, progress);
+        let queue = without_healing.as_mut().filter(|_| !goal.is_healing()).unwrap_or(&mut queue);
+        let progress = queue.of(goal).progress(&loads);
         match goal {
-            _ if left.partitions > 0 => {}
-            Goal::Drain(_) => decision.round.plans.end(goal, PlanState::Done),
+            _ if progress.left.partitions > 0 || !progress.obstacles.is_empty() => {}
             Goal::Balance => decision.finish_balance(elsewhere),
+            _ => decision.round.plans.end(goal, PlanState::Done),
         }
+        decision.round.progress.insert(goal, progress);
     }
-    decision.round
+    Round { healing: healing.check, timers: healing.timers, ..decision.round }
 }
 
 struct Decision<'a> {
@@ -83,7 +99,7 @@ struct Decision<'a> {
 impl<'a> Decision<'a> {
     /// Forgets the moves that have ended, and cancels the plans that an operator has overruled
     /// through Kafka's APIs.
-    fn note_changes(&mut self) {
+    fn note_changes(&mut self, wall_ms: i64) {
         let plans = &mut self.round.plans;
         for moved in std::mem::take(&mut plans.moves) {
             let Some(partition) = self.survey.partition(moved.partition) else { continue };
@@ -95,7 +111,7 @@ impl<'a> Decision<'a> {
                 && !replicas.contains(&moved.to)
             {
                 let reason = format!("somebody cancelled the reassignment of {}", partition.name);
-                plans.cancel(moved.goal, reason);
+                healing::overrule(plans, moved.goal, &reason, wall_ms);
             }
         }
         for id in drain::drained_brokers(plans) {
@@ -110,7 +126,8 @@ impl<'a> Decision<'a> {
     /// Reverts the moves that should not continue, the newest first, and notes what holds up the
     /// others.
     fn review_moves(&mut self, loads: &mut Loads<'_>, queue: &mut Queue<'a>) {
-        let drained = drain::drained_brokers(&self.round.plans);
+        let plans = self.round.plans.running();
+        let emptied: Vec<_> = plans.filter_map(|plan| plan.goal.emptied_broker()).collect();
         for moved in std::mem::take(&mut self.round.plans.moves).into_iter().rev() {
             let Some(partition) = self.survey.partition(moved.partition) else { continue };
             let is_up = self.survey.broker(moved.to).availability == Availability::Up;
@@ -119,8 +136,8 @@ impl<'a> Decision<'a> {
                 None
             } else if self.round.plans.running_for(moved.goal).is_none() {
                 Some("its plan was cancelled")
-            } else if drained.contains(&moved.to) {
-                Some("the new broker is being drained")
+            } else if emptied.contains(&moved.to) {
+                Some("the new broker is being drained or replaced")
             } else if !is_up && self.stalls.idle_ms(&moved) >= STALL_MS {
                 Some("the new broker is not available")
             } else {

@@ -1,7 +1,7 @@
 //! The state of a cluster as far as moves depend on it: its metadata, and what the brokers have
 //! measured on their disks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use ottla_common::cluster_tree::PartitionKey;
@@ -49,12 +49,31 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// How many more bytes fit below the limit once `incoming` have arrived; negative above it.
-    pub(crate) fn room(&self, incoming: i64, max_percent: i64) -> i64 {
-        let room = self.free_bytes - self.total_bytes / 100 * (100 - max_percent);
+    /// How many more bytes fit below the ceiling once `incoming` have arrived; negative above it.
+    pub(crate) fn room(&self, incoming: i64, ceiling: Ceiling) -> i64 {
+        let room = self.free_bytes - self.total_bytes / 100 * (100 - ceiling.percent);
         let negligible = self.total_bytes / NEGLIGIBLE_SHARE - self.log_bytes;
         let negligible = negligible.min(self.free_bytes / 2);
-        (if negligible >= incoming { room.max(negligible) } else { room }) - incoming
+        let is_exempt = ceiling.admits_negligible && negligible >= incoming;
+        (if is_exempt { room.max(negligible) } else { room }) - incoming
+    }
+
+    pub(crate) fn free_percent(&self) -> i64 {
+        self.free_bytes / (self.total_bytes / 100).max(1)
+    }
+}
+
+/// How far a move may fill a disk.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Ceiling {
+    pub percent: i64,
+    /// Whether logs may take a negligible share of a disk that is fuller.
+    pub admits_negligible: bool,
+}
+
+impl Ceiling {
+    pub(crate) fn strict(percent: i64) -> Self {
+        Self { percent, admits_negligible: false }
     }
 }
 
@@ -75,12 +94,12 @@ pub struct SurveyedPartition {
     pub needs_election: bool,
     /// The largest of the complete replicas; `None` if none was measured.
     pub bytes: Option<i64>,
-    /// Its other logs, as far as they were measured: replicas that are behind, and former ones.
-    pub partial: Vec<PartialCopy>,
+    /// As far as they were measured. Includes those of former replicas.
+    pub logs: Vec<MeasuredLog>,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub struct PartialCopy {
+pub struct MeasuredLog {
     pub broker: BrokerId,
     /// An index into the broker's disks.
     pub disk: usize,
@@ -92,8 +111,9 @@ impl SurveyedPartition {
         !self.adding.is_empty() || !self.removing.is_empty()
     }
 
-    pub(crate) fn copy_on(&self, broker: BrokerId) -> Option<&PartialCopy> {
-        self.partial.iter().find(|copy| copy.broker == broker)
+    /// The log of a replica that is behind, or of a former one.
+    pub(crate) fn copy_on(&self, broker: BrokerId) -> Option<&MeasuredLog> {
+        self.logs.iter().find(|log| log.broker == broker && !self.complete.contains(&broker))
     }
 
     /// The bytes that a replica has yet to fetch, as far as that is known.
@@ -110,12 +130,25 @@ pub struct MoveLimits {
     pub disk_max_percent: i64,
 }
 
+impl MoveLimits {
+    pub(crate) fn ceiling(self) -> Ceiling {
+        Ceiling { percent: self.disk_max_percent, admits_negligible: true }
+    }
+
+    /// The disk limit less a margin. Margins shrink with a limit under 20 %.
+    pub(crate) fn percent_below(self, margin: i64) -> i64 {
+        self.disk_max_percent - margin * self.disk_max_percent.min(20) / 20
+    }
+}
+
 #[derive(Clone, Debug)]
 pub struct Survey {
     /// Includes those that are down.
     pub(crate) brokers: BTreeMap<BrokerId, SurveyedBroker>,
     pub(crate) partitions: Vec<SurveyedPartition>,
     pub(crate) limits: MoveLimits,
+    /// The brokers that run or have replicas.
+    pub(crate) members: BTreeSet<BrokerId>,
     /// Where each topic is in `partitions`.
     topics: BTreeMap<TopicId, Range<usize>>,
 }
@@ -128,10 +161,14 @@ impl Survey {
         limits: MoveLimits,
     ) -> Self {
         let mut topics = BTreeMap::new();
+        let running =
+            brokers.iter().filter(|(_, broker)| broker.availability != Availability::Down);
+        let mut members: BTreeSet<_> = running.map(|(id, _)| *id).collect();
         for (index, partition) in partitions.iter().enumerate() {
             topics.entry(partition.key.0).or_insert(index..index).end = index + 1;
+            members.extend(partition.replicas.iter().chain(&partition.removing));
         }
-        Self { brokers, partitions, limits, topics }
+        Self { brokers, partitions, limits, members, topics }
     }
 
     pub fn partition(&self, key: PartitionKey) -> Option<&SurveyedPartition> {
@@ -141,6 +178,10 @@ impl Survey {
     pub(crate) fn topic(&self, id: TopicId) -> &[SurveyedPartition] {
         let range = self.topics.get(&id).cloned().unwrap_or_default();
         self.partitions.get(range).unwrap_or_default()
+    }
+
+    pub(crate) fn topics(&self) -> impl Iterator<Item = &[SurveyedPartition]> {
+        self.topics.values().filter_map(|range| self.partitions.get(range.clone()))
     }
 
     /// A broker that the survey lacks is down.
@@ -156,5 +197,23 @@ impl Survey {
 
     pub(crate) fn rack(&self, id: BrokerId) -> Option<&str> {
         self.broker(id).rack.as_deref()
+    }
+
+    /// By how many racks a move spreads a partition further: 0 or 1. `None` if it would cost a
+    /// rack, or if `to` has a replica already.
+    pub(crate) fn racks_gained(
+        &self,
+        partition: &SurveyedPartition,
+        from: BrokerId,
+        to: BrokerId,
+    ) -> Option<u8> {
+        if partition.replicas.contains(&to) {
+            return None;
+        }
+        let shares_rack = |id| {
+            let mut others = partition.replicas.iter().filter(|other| **other != from);
+            self.rack(id).is_some_and(|rack| others.any(|other| self.rack(*other) == Some(rack)))
+        };
+        u8::from(shares_rack(from)).checked_sub(u8::from(shares_rack(to)))
     }
 }

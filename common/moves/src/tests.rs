@@ -6,28 +6,30 @@ use ottla_common::types::{BrokerId, TopicId, TopicPartition};
 
 use crate::balance;
 use crate::drain::{self, BegunDrain, NewDrain};
+use crate::healing::HealingInput;
 use crate::limits::STALL_MS;
 use crate::round::{self, Round};
 use crate::stalls::Stalls;
 use crate::survey::{
-    Availability, Disk, MoveLimits, PartialCopy, Survey, SurveyedBroker, SurveyedPartition,
+    Availability, Disk, MeasuredLog, MoveLimits, Survey, SurveyedBroker, SurveyedPartition,
 };
 
-const GB: i64 = 1_000_000_000;
+pub(crate) const GB: i64 = 1_000_000_000;
 
-fn ids(numbers: &[i32]) -> Vec<BrokerId> {
+pub(crate) fn ids(numbers: &[i32]) -> Vec<BrokerId> {
     numbers.iter().copied().map(BrokerId).collect()
 }
 
-struct Site {
-    survey: Survey,
-    plans: MovePlans,
+pub(crate) struct Site {
+    pub survey: Survey,
+    pub plans: MovePlans,
+    pub healing: HealingInput,
     stalls: Stalls,
 }
 
 impl Site {
     /// Brokers 1, 2, …, each in the rack that a letter names, with room for 80 partitions.
-    fn new(racks: &str, partitions: &[&[i32]]) -> Self {
+    pub(crate) fn new(racks: &str, partitions: &[&[i32]]) -> Self {
         let disk = Disk { total_bytes: 101 * GB, free_bytes: 101 * GB, ..Disk::default() };
         let brokers = racks.chars().map(|rack| SurveyedBroker {
             rack: Some(rack.into()),
@@ -46,20 +48,25 @@ impl Site {
             is_writable: true,
             needs_election: false,
             bytes: Some(GB),
-            partial: Vec::new(),
+            logs: Vec::new(),
         });
         let limits = MoveLimits { bytes_per_second: 50_000_000, disk_max_percent: 80 };
         let brokers = (1..).map(BrokerId).zip(brokers).collect();
         let survey = Survey::new(brokers, partitions.collect(), limits);
-        Self { survey, plans: MovePlans::default(), stalls: Stalls::default() }
+        Self {
+            survey,
+            plans: MovePlans::default(),
+            healing: HealingInput::default(),
+            stalls: Stalls::default(),
+        }
     }
 
-    fn broker(&mut self, id: i32) -> &mut SurveyedBroker {
+    pub(crate) fn broker(&mut self, id: i32) -> &mut SurveyedBroker {
         self.survey.brokers.get_mut(&BrokerId(id)).unwrap()
     }
 
     /// Returns the warning.
-    fn drain(&mut self, id: i32) -> Result<Option<String>, String> {
+    pub(crate) fn drain(&mut self, id: i32) -> Result<Option<String>, String> {
         let new =
             NewDrain { broker: BrokerId(id), bytes_per_second: None, has_cordon: false, now_ms: 0 };
         let BegunDrain { plans, warning } = drain::begin(&self.survey, &self.plans, new)?;
@@ -68,8 +75,9 @@ impl Site {
     }
 
     /// Starts the round's moves. They never copy anything.
-    fn round(&mut self) -> Round {
-        let round = round::decide(&self.survey, &self.plans, &[], &self.stalls);
+    pub(crate) fn round(&mut self) -> Round {
+        let round = round::decide(&self.survey, &self.plans, &[], &self.stalls, &self.healing);
+        self.healing.timers = round.timers.clone();
         for moved in &round.plans.moves {
             let partition = &mut self.survey.partitions[moved.partition.1 as usize];
             partition.replicas.clone_from(&moved.replicas);
@@ -79,7 +87,7 @@ impl Site {
         round
     }
 
-    fn next_replicas(&mut self) -> Vec<Vec<BrokerId>> {
+    pub(crate) fn next_replicas(&mut self) -> Vec<Vec<BrokerId>> {
         self.round().reassignments.into_values().collect()
     }
 }
@@ -118,8 +126,8 @@ fn a_log_that_a_broker_still_has_needs_no_room_again() {
     let mut site = Site::new("aa", &[&[1]]);
     site.broker(2).disks[0].free_bytes = 21 * GB;
     assert!(site.drain(1).is_err());
-    let copy = PartialCopy { broker: BrokerId(2), disk: 0, bytes: GB / 2 };
-    site.survey.partitions[0].partial.push(copy);
+    let copy = MeasuredLog { broker: BrokerId(2), disk: 0, bytes: GB / 2 };
+    site.survey.partitions[0].logs.push(copy);
     assert_eq!(site.drain(1), Ok(None));
 }
 
@@ -179,6 +187,6 @@ fn a_balancing_does_not_wait_for_a_broker_that_was_removed() {
     site.drain(1).unwrap();
     site.plans.plans[0].goal = Goal::Balance;
     site.survey.brokers.remove(&BrokerId(2));
-    let round = round::decide(&site.survey, &site.plans, &planned, &site.stalls);
+    let round = round::decide(&site.survey, &site.plans, &planned, &site.stalls, &site.healing);
     assert!(matches!(round.plans.plans[0].state, PlanState::Cancelled(_)));
 }

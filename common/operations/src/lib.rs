@@ -11,6 +11,7 @@ pub mod configs;
 pub mod connect;
 pub mod drain;
 mod error;
+pub mod healing;
 pub mod health;
 mod history;
 pub mod lag;

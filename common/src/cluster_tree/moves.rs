@@ -1,7 +1,7 @@
 //! The znodes in which the controller keeps its plans for moving replicas, so that the next
 //! controller continues them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
@@ -21,14 +21,47 @@ pub enum Goal {
     Drain(BrokerId),
     /// The partitions have the replicas that the [`BalancePage`]s list.
     Balance,
+    /// Healing: like a drain, for a broker that has been down for long.
+    Replace(BrokerId),
+    /// Healing: the broker's disks are below the limit.
+    Relieve(BrokerId),
+    /// Healing: the broker has its share of the replicas.
+    Fill(BrokerId),
+}
+
+impl Goal {
+    /// Whether the controller makes such plans by itself.
+    pub fn is_healing(self) -> bool {
+        !matches!(self, Self::Drain(_) | Self::Balance)
+    }
+
+    pub fn broker(self) -> Option<BrokerId> {
+        match self {
+            Self::Drain(id) | Self::Replace(id) | Self::Relieve(id) | Self::Fill(id) => Some(id),
+            Self::Balance => None,
+        }
+    }
+
+    /// The broker that is to lose all its replicas.
+    pub fn emptied_broker(self) -> Option<BrokerId> {
+        self.broker().filter(|_| matches!(self, Self::Drain(_) | Self::Replace(_)))
+    }
+
+    /// Such as `drain of broker 3`.
+    pub fn title(self) -> String {
+        match self {
+            Self::Drain(id) => format!("drain of broker {id}"),
+            Self::Balance => "balancing".to_owned(),
+            Self::Replace(id) => format!("replacement of broker {id}"),
+            Self::Relieve(id) => format!("disk relief of broker {id}"),
+            Self::Fill(id) => format!("filling of broker {id}"),
+        }
+    }
 }
 
 impl fmt::Display for Goal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Drain(broker) => write!(f, "the drain of broker {broker}"),
-            Self::Balance => f.write_str("the balancing"),
-        }
+        write!(f, "the {}", self.title())
     }
 }
 
@@ -98,11 +131,24 @@ pub struct MovePlans {
     /// The racks that took replicas when the running drains began. Drains wait for them, so
     /// that a restart does not leave a partition in fewer racks.
     pub racks: BTreeSet<String>,
+    /// For how long brokers with replicas have been down, as far as healing counts that.
+    #[serde(default)]
+    pub absent_ms: BTreeMap<BrokerId, u64>,
+    /// The end of healing's pause, in milliseconds since 1970.
+    #[serde(default)]
+    pub paused_until_ms: Option<i64>,
 }
 
 impl Default for MovePlans {
     fn default() -> Self {
-        Self { version: 1, plans: Vec::new(), moves: Vec::new(), racks: BTreeSet::new() }
+        Self {
+            version: 1,
+            plans: Vec::new(),
+            moves: Vec::new(),
+            racks: BTreeSet::new(),
+            absent_ms: BTreeMap::new(),
+            paused_until_ms: None,
+        }
     }
 }
 
@@ -122,6 +168,11 @@ impl MovePlans {
 
     pub fn is_idle(&self) -> bool {
         self.moves.is_empty() && self.running().next().is_none()
+    }
+
+    /// `None` unless healing is paused.
+    pub fn pause_left_ms(&self, now_ms: i64) -> Option<u64> {
+        self.paused_until_ms.filter(|until| *until > now_ms).map(|until| until.abs_diff(now_ms))
     }
 
     /// A broker has one throttle for all moves, so the lowest rate that a plan names applies.
@@ -151,6 +202,22 @@ impl MovePlans {
     /// The next round reverts the plan's unfinished moves.
     pub fn cancel(&mut self, goal: Goal, reason: impl Into<String>) {
         self.end(goal, PlanState::Cancelled(reason.into()));
+    }
+
+    /// Cancels healing's other plans for the broker that `goal` empties. Their moves off that
+    /// broker continue for `goal`, so that nothing is copied twice.
+    pub fn supersede_healing(&mut self, goal: Goal) {
+        let Some(id) = goal.emptied_broker() else { return };
+        for other in [Goal::Replace(id), Goal::Relieve(id), Goal::Fill(id)] {
+            if other != goal {
+                self.cancel(other, format!("{goal} has taken its place"));
+            }
+        }
+        for moved in self.moves.iter_mut().filter(|moved| moved.from == id) {
+            if moved.goal.is_healing() && moved.goal.broker() == Some(id) {
+                moved.goal = goal;
+            }
+        }
     }
 
     codec!(encode, decode);
@@ -194,6 +261,18 @@ impl BalancePage {
 mod tests {
     use super::*;
     use crate::types::Uuid;
+
+    #[test]
+    fn the_released_state_of_healing_is_read() {
+        let stored = include_bytes!("../../../tests/released/healing-plans.json");
+        let plans = MovePlans::decode(stored).unwrap();
+        assert_eq!(
+            Vec::from_iter(plans.plans.iter().map(|plan| plan.goal)),
+            [Goal::Replace(BrokerId(4)), Goal::Relieve(BrokerId(2)), Goal::Fill(BrokerId(7))]
+        );
+        assert_eq!(plans.absent_ms, [(BrokerId(4), 1_800_000)].into());
+        assert_eq!([8000, 9000].map(|now_ms| plans.pause_left_ms(now_ms)), [Some(1000), None]);
+    }
 
     #[test]
     fn released_plans_are_read() {

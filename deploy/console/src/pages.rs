@@ -10,6 +10,7 @@ mod goto;
 mod group;
 mod groups;
 mod mirrors;
+mod moves;
 mod overview;
 mod record;
 mod roles;

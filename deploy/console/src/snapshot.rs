@@ -39,6 +39,9 @@ pub(crate) struct Snapshot {
     pub connect: Option<ConnectView>,
     /// Without a URL on Kafka, without a bucket, and without Describe on the cluster.
     pub bucket: ottla_operations::bucket::BucketStatus,
+    /// The controller's plans, or why they are unknown. `None` on Kafka, and without Describe on
+    /// the cluster.
+    pub moves: Option<Result<ottla_moves::requests::MoveReply, String>>,
     pub totals: Totals,
     /// Why groups or their offsets are missing.
     pub group_warnings: Vec<String>,

@@ -4,6 +4,7 @@
 //! tree of znodes.
 
 mod apply;
+mod healing;
 mod mirror;
 mod moves;
 mod upkeep;

@@ -9,7 +9,7 @@ use ottla_common::cluster_tree::{PartitionAssignment, PartitionKey};
 use ottla_common::types::{BrokerId, TopicPartition, Uuid};
 use ottla_metadata::image::PartitionImage;
 use ottla_moves::survey::{
-    Availability, Disk, MoveLimits, PartialCopy, Survey, SurveyedBroker, SurveyedPartition,
+    Availability, Disk, MeasuredLog, MoveLimits, Survey, SurveyedBroker, SurveyedPartition,
 };
 
 const MB: i64 = 1_000_000;
@@ -45,7 +45,7 @@ pub(crate) struct Partition {
     pub state: PartitionImage,
     pub bytes: i64,
     /// One for each replica.
-    pub logs: Vec<PartialCopy>,
+    pub logs: Vec<MeasuredLog>,
 }
 
 impl Partition {
@@ -96,8 +96,7 @@ impl Partition {
 
     fn surveyed(&self, key: PartitionKey, is_up: &dyn Fn(BrokerId) -> bool) -> SurveyedPartition {
         let PartitionImage { replicas, adding, removing, leader, isr, .. } = self.state.clone();
-        let partial =
-            self.logs.iter().filter(|log| is_up(log.broker) && !isr.contains(&log.broker));
+
         SurveyedPartition {
             key,
             name: self.name.clone(),
@@ -109,7 +108,7 @@ impl Partition {
             needs_election: leader.is_some_and(|id| id != replicas[0])
                 && isr.contains(&replicas[0]),
             bytes: leader.map(|_| self.bytes),
-            partial: partial.copied().collect(),
+            logs: self.logs.iter().filter(|log| is_up(log.broker)).copied().collect(),
             complete: isr,
         }
     }
@@ -153,7 +152,7 @@ impl Cluster {
                 let bytes = rng.i64(bytes / 2..=bytes * 2);
                 let log = |&broker: &BrokerId| {
                     let disk = rng.usize(..cluster.brokers[index(broker)].volumes.len());
-                    PartialCopy { broker, disk, bytes }
+                    MeasuredLog { broker, disk, bytes }
                 };
                 let logs = replicas.iter().map(log).collect();
                 let (leader, isr) = (Some(replicas[0]), replicas.clone());
@@ -172,7 +171,7 @@ impl Cluster {
     }
 
     /// By broker and disk.
-    pub(crate) fn log_bytes(&self, size: fn(&Partition, &PartialCopy) -> i64) -> Vec<Vec<i64>> {
+    pub(crate) fn log_bytes(&self, size: fn(&Partition, &MeasuredLog) -> i64) -> Vec<Vec<i64>> {
         let zeros = self.brokers.iter().map(|broker| vec![0; broker.volumes.len()]);
         let mut sums: Vec<Vec<i64>> = zeros.collect();
         for partition in self.partitions.values() {

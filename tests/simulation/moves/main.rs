@@ -13,7 +13,7 @@ use clap::Parser;
 use self::cluster::Size;
 use self::run::{Run, Totals};
 
-/// Simulate drains and balancing under faults.
+/// Simulate drains, balancing and healing under faults.
 #[derive(Parser)]
 struct Arguments {
     /// The first seed.
@@ -25,14 +25,19 @@ struct Arguments {
     /// Use 100 brokers and 100,000 partitions, instead of up to 12 and 200.
     #[arg(long)]
     large: bool,
+    /// Turn healing on.
+    #[arg(long)]
+    healing: bool,
 }
 
 fn main() -> anyhow::Result<()> {
-    let Arguments { first, seeds, large } = Arguments::parse();
+    let Arguments { first, seeds, large, healing } = Arguments::parse();
     let size = if large { Size::Large } else { Size::Small };
     let mut totals = Totals::default();
     for seed in first..first + seeds {
-        Run::new(seed, size, &mut totals).play().with_context(|| format!("seed {seed}"))?;
+        let run = Run::new(seed, size, &mut totals);
+        let played = if healing { run.play_healing() } else { run.play() };
+        played.with_context(|| format!("seed {seed}"))?;
     }
     let Totals { plans, refusals, started, reverted, rounds, requests } = totals;
     println!(
@@ -57,6 +62,16 @@ fn moves_end_within_their_limits_and_cost_no_copy() -> anyhow::Result<()> {
     // 1426, two of its brokers are drained, and the rack of one has no room.
     for seed in ottla_testing::seeds(60, 2000).chain([954, 1426]) {
         Run::new(seed, Size::Small, &mut totals).play().with_context(|| format!("seed {seed}"))?;
+    }
+    Ok(())
+}
+
+#[test]
+fn healing_ends_and_moves_nothing_while_nothing_is_wrong() -> anyhow::Result<()> {
+    let mut totals = Totals::default();
+    for seed in ottla_testing::seeds(20, 1000) {
+        let run = Run::new(seed, Size::Small, &mut totals);
+        run.play_healing().with_context(|| format!("seed {seed}"))?;
     }
     Ok(())
 }

@@ -1,6 +1,8 @@
 //! One run: an operator's requests and random faults, then repairs, after which all plans must end.
 //! Every fourth seed has one request, no faults and no repairs.
 
+mod healing;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
@@ -12,10 +14,11 @@ use ottla_common::cluster_tree::{
 use ottla_common::types::BrokerId;
 use ottla_moves::balance;
 use ottla_moves::drain::{self, NewDrain};
+use ottla_moves::healing::{HealingInput, Timers};
 use ottla_moves::limits::MOVES_MAX;
 use ottla_moves::round::{self, Round};
 use ottla_moves::stalls::Stalls;
-use ottla_moves::survey::PartialCopy;
+use ottla_moves::survey::MeasuredLog;
 
 use crate::cluster::{Broker, Cluster, LIMITS, Size, index};
 
@@ -43,6 +46,7 @@ pub(crate) struct Run<'a> {
     plans: MovePlans,
     balance: Vec<PlannedPartition>,
     stalls: Stalls,
+    healing: HealingInput,
     /// The moves to each broker since its last fault, or the operator's last request.
     started: BTreeMap<BrokerId, BTreeSet<PartitionKey>>,
     /// How many racks took replicas at that request.
@@ -61,6 +65,7 @@ impl<'a> Run<'a> {
             plans: MovePlans::default(),
             balance: Vec::new(),
             stalls: Stalls::default(),
+            healing: HealingInput::default(),
             started: BTreeMap::new(),
             open_racks: 0,
             totals,
@@ -107,11 +112,7 @@ impl<'a> Run<'a> {
                 volume.foreign_bytes = self.rng.i64(0..volume.total_bytes / 2);
                 self.started.remove(&id);
             }
-            4 | 5 => {
-                // A new controller knows only what the tree has.
-                self.plans = MovePlans::decode(&self.plans.encode())?;
-                self.stalls = Stalls::default();
-            }
+            4 | 5 => self.change_controller()?,
             6 | 7 => self.request(),
             8 => {
                 broker.is_cordoned = false;
@@ -120,6 +121,13 @@ impl<'a> Run<'a> {
             9 if self.rng.u8(..4) == 0 => self.plans.cancel(Goal::Balance, "the seed says so"),
             _ => broker.is_up = true,
         }
+        Ok(())
+    }
+
+    /// A new controller knows only what the tree has.
+    fn change_controller(&mut self) -> anyhow::Result<()> {
+        self.plans = MovePlans::decode(&self.plans.encode())?;
+        (self.stalls, self.healing.timers) = (Stalls::default(), Timers::default());
         Ok(())
     }
 
@@ -191,7 +199,9 @@ impl<'a> Run<'a> {
         let began = Instant::now();
         let survey = self.cluster.survey();
         self.stalls.observe(&survey, &self.plans.moves, self.now_ms);
-        let round = round::decide(&survey, &self.plans, &self.balance, &self.stalls);
+        (self.healing.monotonic_ms, self.healing.wall_ms) =
+            (self.now_ms, self.now_ms.cast_signed());
+        let round = round::decide(&survey, &self.plans, &self.balance, &self.stalls, &self.healing);
         self.totals.rounds.push(began.elapsed());
         let loses_race = self.has_faults && self.rng.u8(..10) == 0;
         if !loses_race {
@@ -222,7 +232,7 @@ impl<'a> Run<'a> {
             let was_running = self.plans.running_for(plan.goal).is_some();
             ensure!(!was_running || self.is_reached(plan.goal), "{} ends too early", plan.goal);
         }
-        self.plans = round.plans.clone();
+        (self.plans, self.healing.timers) = (round.plans.clone(), round.timers.clone());
         Ok(())
     }
 
@@ -233,25 +243,34 @@ impl<'a> Run<'a> {
             self.started.entry(moved.to).or_default().insert(moved.partition),
             "it is repeated"
         );
-        let racks = self.cluster.count_racks(&moved.replicas_before()).min(self.open_racks);
+        let racks = self.cluster.count_racks(&moved.replicas_before());
+        let racks = if moved.goal.is_healing() { racks } else { racks.min(self.open_racks) };
         ensure!(self.cluster.count_racks(&moved.replicas) >= racks, "it costs a rack");
         let broker = &self.cluster.brokers[index(moved.to)];
         ensure!(broker.is_up && !broker.is_cordoned, "the broker takes no replicas");
         let partition =
             self.cluster.partitions.get_mut(&moved.partition).context("no partition")?;
         let disk: usize = moved.log_dir.parse()?;
-        partition.logs.push(PartialCopy { broker: moved.to, disk, bytes: 0 });
+        partition.logs.push(MeasuredLog { broker: moved.to, disk, bytes: 0 });
         final_bytes[disk] += partition.bytes;
         let volume = &broker.volumes[disk];
         let limit = volume.total_bytes / 100 * LIMITS.disk_max_percent;
-        ensure!(final_bytes[disk] + volume.foreign_bytes <= limit, "it fills the disk");
+        let is_negligible = final_bytes[disk] <= volume.total_bytes / 1000;
+        ensure!(
+            is_negligible || final_bytes[disk] + volume.foreign_bytes <= limit,
+            "it fills the disk"
+        );
         Ok(())
     }
 
     fn is_reached(&self, goal: Goal) -> bool {
         let partitions = &self.cluster.partitions;
         match goal {
-            Goal::Drain(id) => partitions.values().all(|held| !held.state.replicas.contains(&id)),
+            // These also end when nothing more fits.
+            Goal::Relieve(_) | Goal::Fill(_) => true,
+            Goal::Drain(id) | Goal::Replace(id) => {
+                partitions.values().all(|held| !held.state.replicas.contains(&id))
+            }
             Goal::Balance => (self.balance.iter())
                 .all(|planned| partitions[&planned.partition].state.replicas == planned.after),
         }

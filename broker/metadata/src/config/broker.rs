@@ -7,6 +7,7 @@ use std::path::PathBuf;
 
 use ottla_common::cluster_tree::Endpoint;
 use ottla_common::config::{ConfigError, Settings, Source, providers};
+use ottla_common::healing::{HealingConfig, HealingMode};
 use ottla_common::types::BrokerId;
 
 use super::cordon::{CORDON_KEY, Cordon};
@@ -93,6 +94,7 @@ pub struct BrokerConfig {
     pub replication: ReplicationConfig,
     pub throttles: ThrottleRates,
     pub cluster_moves_disk_max_percent: u64,
+    pub healing: HealingConfig,
     /// Background work on all logs. The configs of single logs are in [`super::TopicConfig`].
     pub logs: LogsConfig,
     pub topics: TopicsConfig,
@@ -375,6 +377,7 @@ impl BrokerConfig {
             access: AccessConfig::read(&read),
             network: read.network(),
             replication: read.replication(),
+            healing: read.healing(),
             cluster_moves_disk_max_percent: read.u64("cluster.moves.disk.max.percent"),
             throttles: ThrottleRates {
                 planned_rate: read.u64("cluster.moves.bytes.per.second"),
@@ -530,6 +533,18 @@ impl Read<'_> {
                 .u32("max.incremental.fetch.session.cache.slots"),
             max_request_partition_size_limit: self.u32("max.request.partition.size.limit"),
             telemetry_max_bytes: self.u32("telemetry.max.bytes"),
+        }
+    }
+
+    fn healing(&self) -> HealingConfig {
+        HealingConfig {
+            mode: match self.text("cluster.healing").to_ascii_lowercase().as_str() {
+                "on" => HealingMode::On,
+                "off" => HealingMode::Off,
+                _ => HealingMode::Plan,
+            },
+            replace_delay_ms: self.u64("cluster.healing.replace.delay.ms"),
+            fill_delay_ms: self.u64("cluster.healing.fill.delay.ms"),
         }
     }
 

@@ -1,5 +1,5 @@
-//! Authorizes and audits the requests that drain and balance brokers: Ottla's addition to
-//! DescribeCluster.
+//! Authorizes and audits the requests that drain and balance brokers, or pause healing: Ottla's
+//! addition to DescribeCluster.
 //!
 //! Each needs the rights on the cluster of Kafka's requests with the same effect. Like
 //! DescribeLogDirs, a reply may name any topic.
@@ -48,9 +48,11 @@ fn changes(context: &Context, request: MoveRequest) -> &'static [Operation] {
             &[Operation::Alter, Operation::AlterConfigs]
         }
         MoveRequest::Undrain { .. } => &[Operation::AlterConfigs],
-        MoveRequest::Drain { .. } | MoveRequest::Balance { .. } | MoveRequest::Cancel { .. } => {
-            &[Operation::Alter]
-        }
+        MoveRequest::Drain { .. }
+        | MoveRequest::Balance { .. }
+        | MoveRequest::Cancel { .. }
+        | MoveRequest::Pause { .. }
+        | MoveRequest::Resume => &[Operation::Alter],
     }
 }
 

@@ -119,6 +119,7 @@ fn problems(evidence: &Evidence) -> Vec<Finding> {
         bucket::failing,
         disks::filling,
         moves::stuck,
+        moves::unhealed,
         clients::storm,
         clients::stranded,
         clients::certificate,

@@ -2,6 +2,7 @@
 
 mod balance;
 mod drain;
+mod healing;
 mod health;
 mod moves;
 mod status;
@@ -48,8 +49,17 @@ pub(crate) enum ClusterCommand {
         /// The broker's ID.
         broker: i32,
     },
-    /// Show the progress of drains and balancing, or cancel them.
+    /// Show the progress of drains, balancing and healing, or cancel them.
     Moves(moves::MovesArguments),
+    /// Pause healing for maintenance: no replica moves without a command.
+    Pause {
+        /// How long, from now on; at most 7 days.
+        #[arg(long = "for", value_name = "DURATION", default_value = "1h")]
+        #[arg(value_parser = healing::pause_ms)]
+        for_ms: u64,
+    },
+    /// End a pause of healing.
+    Resume,
     /// Print the size of each replica on disk.
     LogDirs {
         /// Only these topics; all by default.
@@ -74,6 +84,10 @@ pub(crate) async fn run(context: &Context, command: ClusterCommand) -> anyhow::R
         ClusterCommand::Moves(arguments) => {
             moves::run(context.output, &admin().await?, &arguments).await
         }
+        ClusterCommand::Pause { for_ms } => {
+            healing::pause(context.output, &admin().await?, for_ms).await
+        }
+        ClusterCommand::Resume => healing::resume(context.output, &admin().await?).await,
         ClusterCommand::Describe => describe(context.output, &admin().await?).await,
         ClusterCommand::LogDirs { topics } => {
             log_dirs(context.output, &admin().await?, &topics).await

@@ -74,6 +74,7 @@ pub(super) fn list(visit: &Visit) -> Outcome<Page> {
     }
     let body = html! {
         (table("Brokers", &columns, rows))
+        (super::moves::section(snapshot.moves.as_ref()))
         (disks(&snapshot.brokers))
         (super::bucket::section(&snapshot.bucket))
     };

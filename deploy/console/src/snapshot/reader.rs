@@ -31,6 +31,7 @@ const STEADY_S: f64 = 30.0;
 const CLIENTS_MAX: usize = 20;
 const MIRRORS_TIMEOUT: Duration = Duration::from_secs(5);
 const BUCKET_TIMEOUT: Duration = Duration::from_secs(2);
+const MOVES_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) struct SnapshotReader {
     admin: Admin,
@@ -80,7 +81,12 @@ impl SnapshotReader {
             if snapshot.has_traffic {
                 let links = mirror::links(&self.admin, MIRRORS_TIMEOUT).await;
                 snapshot.mirrors = links.unwrap_or_else(|_| previous.mirrors.clone());
-                snapshot.bucket = BucketStatus::read(self.admin.cluster(), BUCKET_TIMEOUT).await;
+                let (bucket, moves) = tokio::join!(
+                    BucketStatus::read(self.admin.cluster(), BUCKET_TIMEOUT),
+                    ottla_operations::moves::status(&self.admin, MOVES_TIMEOUT)
+                );
+                snapshot.bucket = bucket;
+                snapshot.moves = moves.map_err(|error| error.to_string()).transpose();
             }
             let has_changed = snapshot.topics.len() != previous.topics.len();
             if monotonic_ms() >= self.log_dirs_due_ms || has_changed {

@@ -37,8 +37,21 @@ config.providers.file.param.allowed.paths=/etc/ottla/coordinator.secrets
 {{- $config := dict "super.users" "User:admin" "sasl.enabled.mechanisms" "SCRAM-SHA-512,SCRAM-SHA-256" }}
 {{- $_ := set $config "default.replication.factor" (min 3 $brokers.replicas) }}
 {{- $_ = set $config "min.insync.replicas" (ge (int $brokers.replicas) 3 | ternary 2 1) }}
+{{- $_ = set $config "cluster.healing" (include "ottla.healing" (first .)) }}
+{{- $config = mergeOverwrite $config $brokers.config }}
+{{- /* YAML reads an unquoted on or off as a boolean. */}}
+{{- if kindIs "bool" (get $config "cluster.healing") }}
+{{- $_ = set $config "cluster.healing" (get $config "cluster.healing" | ternary "on" "off") }}
+{{- end }}
 {{- $own := include "ottla.broker.own" . }}
-{{- $own }}{{ include "ottla.properties" (list (mergeOverwrite $config $brokers.config) $own) }}
+{{- $own }}{{ include "ottla.properties" (list $config $own) }}
+{{- end }}
+
+{{/* Takes the root. A new cluster heals itself, and an upgrade does not turn that on. */}}
+{{- define "ottla.healing" -}}
+{{- $running := lookup "v1" "ConfigMap" .Release.Namespace "ottla-broker" | dig "data" "broker-0.properties" "" }}
+{{- $isNew := and .Release.IsInstall (not $running) }}
+{{- or $isNew (regexMatch "(?mi)^cluster[.]healing=on$" $running) | ternary "on" "plan" }}
 {{- end }}
 
 {{- define "ottla.broker.own" -}}

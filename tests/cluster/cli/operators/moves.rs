@@ -19,11 +19,11 @@ use ottla_tests::brokers::Brokers;
 
 use super::{CommandResult, Operator, TIMEOUT, cluster, ids, partition_of, until};
 
-const MB: u64 = 1_000_000;
+pub(super) const MB: u64 = 1_000_000;
 
 /// A disk of 1 GB, with as much free space as the test says.
 #[derive(Debug)]
-struct SmallDisk(AtomicU64);
+pub(super) struct SmallDisk(pub AtomicU64);
 
 impl FaultHook for SmallDisk {
     fn before(&self, _: FileOperation, _: &Path, _: usize) -> Verdict {
@@ -50,14 +50,14 @@ pub(super) async fn write(brokers: &Brokers, topic: &str, count: usize) {
     }
 }
 
-struct Site {
+pub(super) struct Site {
     operator: Operator,
-    brokers: Brokers,
+    pub brokers: Brokers,
 }
 
 impl Site {
     /// Each topic has 3 MB, which takes several fetches. At a byte a second, no move ends.
-    async fn new(count: i32, topics: &[(&str, &[i32])]) -> Self {
+    pub(super) async fn new(count: i32, topics: &[(&str, &[i32])]) -> Self {
         let site = Self { operator: Operator::new().await, brokers: cluster(count, topics).await };
         for (topic, _) in topics {
             write(&site.brokers, topic, 6).await;
@@ -65,17 +65,17 @@ impl Site {
         site
     }
 
-    async fn run(&self, line: &str) -> CommandResult {
+    pub(super) async fn run(&self, line: &str) -> CommandResult {
         self.operator.run(&self.brokers, &line.split(' ').collect::<Vec<_>>()).await
     }
 
-    async fn must(&self, line: &str) -> String {
+    pub(super) async fn must(&self, line: &str) -> String {
         let result = self.run(line).await;
         assert_eq!(result.code, 0, "{line}: {result:?}");
         result.stdout
     }
 
-    async fn until_printed(&self, line: &str, text: &str) {
+    pub(super) async fn until_printed(&self, line: &str, text: &str) {
         let deadline = Instant::now() + TIMEOUT;
         loop {
             let result = self.run(line).await;
@@ -87,11 +87,11 @@ impl Site {
         }
     }
 
-    async fn until_replicas(&self, topic: &str, replicas: &[i32]) {
+    pub(super) async fn until_replicas(&self, topic: &str, replicas: &[i32]) {
         until(&self.brokers, partition_of(topic, |found| found.replicas == ids(replicas))).await;
     }
 
-    async fn stop(&mut self, id: i32) {
+    pub(super) async fn stop(&mut self, id: i32) {
         self.brokers.stop_broker(id).await.unwrap();
         until(&self.brokers, |image| !image.brokers.contains_key(&BrokerId(id))).await;
     }

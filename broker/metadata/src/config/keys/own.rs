@@ -9,10 +9,16 @@ config_keys! {
 
     String "acks.all.durability" = "disk", OneOf(&["disk", "page-cache"]), ClusterWide, Works:
         "When acks=all is answered: disk, on every in-sync replica, or page-cache, as Kafka does.";
+    String "cluster.healing" = "plan", OneOfIgnoreCase(&["on", "plan", "off"]), ClusterWide, Works:
+        "Replace dead brokers, fill new ones and relieve full disks; with plan, only report it.";
+    Long "cluster.healing.fill.delay.ms" = "600000", AtLeast(1), ClusterWide, Works:
+        "Healing fills a broker that has had under half of its share of replicas for this long.";
+    Long "cluster.healing.replace.delay.ms" = "1800000", AtLeast(1), ClusterWide, Works:
+        "Healing replaces the replicas of a broker that has been down for this long.";
     Long "cluster.moves.bytes.per.second" = "50000000", AtLeast(1), ClusterWide, Works:
-        "The most that each broker sends, and fetches, to drain or balance brokers.";
+        "The most that each broker sends, and fetches, to drain, balance or heal brokers.";
     Int "cluster.moves.disk.max.percent" = "80", Between(1, 95), ClusterWide, Works:
-        "Draining and balancing fill no disk beyond this.";
+        "No planned move fills a disk beyond this, and healing relieves a disk above it.";
     List "coordinator.connect" = "127.0.0.1:2181", NonEmpty, ReadOnly, Works:
         "Addresses of the coordinators, host:port each.";
     Int "coordinator.connection.timeout.ms" = "5000", AtLeast(1), ReadOnly, Works:

@@ -1,8 +1,11 @@
-//! Drains and balancing that cannot continue, and throttles that a reassignment has left behind.
+//! Plans that cannot continue, what healing may not or cannot do, and throttles that a
+//! reassignment has left behind.
 
+use ottla_common::healing::HealingMode;
 use ottla_common::quantities::size_text;
 
 use super::FACTS_MAX;
+use crate::healing::{self, TURN_ON};
 use crate::moves::progress_text;
 use crate::why::answer::{Cause, Finding, Subject};
 use crate::why::evidence::{Evidence, names};
@@ -18,6 +21,22 @@ pub(super) fn stuck(evidence: &Evidence) -> Option<Finding> {
     }
     let next_step = "Remove the cause, and the moves continue by themselves.";
     Some(finding.advise(next_step, command("cluster moves", &[])))
+}
+
+/// What healing would do if it were on, or cannot do although it is.
+pub(super) fn unhealed(evidence: &Evidence) -> Option<Finding> {
+    let report = &evidence.moves.healing;
+    let is_on = report.mode == HealingMode::On;
+    let mut proposals = report.due_proposals().filter(|_| evidence.subject == Subject::Cluster);
+    let goal = proposals.find(|proposal| proposal.can_start != is_on)?.goal;
+    let (sentence, next_step, words) = if is_on {
+        let next_step = "Remove the cause, and healing continues by itself.";
+        (format!("Healing cannot begin {goal}."), next_step, "cluster moves")
+    } else {
+        let next_step = "Turn healing on, unless you want to move replicas yourself.";
+        (capital(&format!("{goal} is due, but healing only plans.")), next_step, TURN_ON)
+    };
+    Some(Finding::of(Cause::Moves, sentence).advise(next_step, command(words, &[])))
 }
 
 /// A leftover throttle matters once a running replica has to catch up.
@@ -53,9 +72,22 @@ pub(super) fn mention(evidence: &Evidence, finding: &mut Finding) {
             size_text(*rate as f64)
         ));
     }
-    let plans = evidence.moves.plans.iter().filter(|_| evidence.subject == Subject::Cluster);
+    let on_absent_brokers = evidence.select(&|partition| {
+        partition.replicas.iter().any(|id| !evidence.brokers.contains_key(id))
+    });
+    if evidence.subject != Subject::Cluster && on_absent_brokers.is_empty() {
+        return;
+    }
+    let plans = evidence.moves.plans.iter();
     for report in plans.filter(|report| report.plan.is_running()).take(FACTS_MAX) {
         let text = format!("{} is in progress: {}.", report.plan.goal, progress_text(report));
         finding.now(capital(&text));
+    }
+    let details = healing::details(&evidence.moves.healing);
+    if !details.is_empty() || evidence.moves.healing.pause_left_ms.is_some() {
+        finding.now(format!("Healing: {}.", healing::summary(&evidence.moves)));
+    }
+    for detail in details.iter().take(FACTS_MAX) {
+        finding.now(capital(&format!("{detail}.")));
     }
 }

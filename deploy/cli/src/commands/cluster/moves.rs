@@ -15,6 +15,7 @@ use ottla_operations::moves::{ask, progress_text};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
+use super::healing;
 use crate::output::{Output, printable};
 
 /// The time between two checks of progress.
@@ -25,7 +26,8 @@ const REVERT_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Args, Debug)]
 pub(crate) struct MovesArguments {
-    /// Cancel them all. Replicas that have moved stay where they are.
+    /// Cancel them all. Replicas that have moved stay where they are. If healing has a plan,
+    /// it pauses for an hour.
     #[arg(long)]
     cancel: bool,
 }
@@ -49,11 +51,15 @@ pub(crate) async fn run(
         output.done("No drain or balancing is in progress")?;
     }
     if !arguments.cancel {
-        return print(output, &before, &|_| true);
+        print(output, &before, &|_| true)?;
+        return healing::print(output, &before);
     }
     ask(admin, MoveRequest::Cancel { goal: None }).await?;
     let after = until_reverted(admin).await?;
     print(output, &after, &|report| running.clone().any(|plan| plan.goal == report.plan.goal))?;
+    if running.clone().any(|plan| plan.goal.is_healing()) {
+        healing::print(output, &after)?;
+    }
     for plan in running.filter(|plan| plan.has_cordon) {
         if let Goal::Drain(id) = plan.goal {
             output.done(format_args!(
@@ -83,10 +89,7 @@ pub(super) fn print(
         };
         let age_ms = wall_time_ms().saturating_sub(report.plan.started_at_ms).max(0);
         let state = format!("{state} (began {} ago)", duration_text(age_ms.unsigned_abs()));
-        match report.plan.goal {
-            Goal::Drain(id) => output.line(format_args!("drain of broker {id}: {state}"))?,
-            Goal::Balance => output.line(format_args!("balancing: {state}"))?,
-        }
+        output.line(format_args!("{}: {state}", report.plan.goal.title()))?;
         if report.moving > 0 && !report.plan.is_running() {
             let moves = count_of(report.moving, "move");
             output.line(format_args!("  {moves} not reverted yet; that needs a leader"))?;
@@ -98,20 +101,27 @@ pub(super) fn print(
     Ok(())
 }
 
+/// For JSON.
+pub(super) fn goal_name(goal: Goal) -> &'static str {
+    match goal {
+        Goal::Drain(_) => "drain",
+        Goal::Balance => "balance",
+        Goal::Replace(_) => "replace",
+        Goal::Relieve(_) => "relieve",
+        Goal::Fill(_) => "fill",
+    }
+}
+
 pub(super) fn plan_json(reply: &MoveReply, report: &PlanReport) -> Value {
     let PlanReport { plan, moving, progress, .. } = report;
-    let (goal, broker) = match plan.goal {
-        Goal::Drain(id) => ("drain", Some(id)),
-        Goal::Balance => ("balance", None),
-    };
     let (state, reason) = match &plan.state {
         PlanState::Running => ("running", None),
         PlanState::Done => ("complete", None),
         PlanState::Cancelled(reason) => ("cancelled", Some(reason)),
     };
     json!({
-        "goal": goal,
-        "broker": broker,
+        "goal": goal_name(plan.goal),
+        "broker": plan.goal.broker(),
         "state": state,
         "reason": reason,
         "started_at_ms": plan.started_at_ms,

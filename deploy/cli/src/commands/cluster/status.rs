@@ -7,7 +7,7 @@ use ottla_common::quantities::size_text;
 use ottla_operations::status::{BrokerStatus, ClusterStatus};
 use serde_json::{Value, json};
 
-use super::moves;
+use super::{healing, moves};
 use crate::output::Output;
 
 /// How many under-replicated and offline partitions are named one by one.
@@ -52,6 +52,7 @@ pub(crate) async fn print(output: Output, admin: &Admin) -> anyhow::Result<()> {
             "not_preferred": health.not_preferred,
             "moving": moving.iter().map(ToString::to_string).collect::<Vec<_>>(),
             "plans": plans,
+            "healing": moves.as_ref().map(|reply| healing::to_json(&reply.healing)),
         }));
     }
     output.line(format_args!("cluster {cluster_id}"))?;
@@ -75,6 +76,7 @@ pub(crate) async fn print(output: Output, admin: &Admin) -> anyhow::Result<()> {
         health.not_preferred
     ))?;
     if let Some(reply) = &moves {
+        healing::print(output, reply)?;
         moves::print(output, reply, &|report| report.plan.is_running())?;
     }
     for (what, names) in

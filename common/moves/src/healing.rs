@@ -1,0 +1,245 @@
+//! Decides which plans the controller makes by itself, and when it must make none.
+//!
+//! It replaces a broker that has been down for long (`absences`) as a drain would, takes replicas
+//! off a disk above the limit (`relief`), and gives a broker with few replicas its share (`fill`).
+//! Every round works out all three. One becomes a stored plan only when its first move can start.
+
+mod absences;
+mod fill;
+mod relief;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_common::cluster_tree::{Goal, MovePlan, MovePlans, PlanState, PlannedPartition};
+use ottla_common::healing::{HealingConfig, HealingMode};
+use ottla_common::quantities::duration_text;
+use ottla_common::types::BrokerId;
+
+use self::absences::Absences;
+use crate::drain;
+use crate::limits::CANCELLATION_PAUSE_MS;
+use crate::load::Loads;
+use crate::queue::Queue;
+use crate::requests::{HealingCheck, Proposal};
+use crate::survey::{Availability, Survey};
+
+/// What healing depends on, besides the survey and the plans.
+#[derive(Clone, Debug, Default)]
+pub struct HealingInput {
+    pub config: HealingConfig,
+    /// A reason to start no moves that the survey does not show.
+    pub suspension: Option<String>,
+    pub monotonic_ms: u64,
+    /// Milliseconds since 1970.
+    pub wall_ms: i64,
+    /// Those of the last round that was written.
+    pub timers: Timers,
+}
+
+/// Monotonic times in the controller's memory. The next controller starts without them.
+#[derive(Clone, Debug, Default)]
+pub struct Timers {
+    /// Up to when [`MovePlans::absent_ms`] counts each broker's absence.
+    counted_until: BTreeMap<BrokerId, u64>,
+    /// Since when each broker could be filled.
+    fillable_since: BTreeMap<BrokerId, u64>,
+}
+
+/// Cancels a plan for an operator. Healing pauses, since it would make its plan again at once.
+pub fn overrule(plans: &mut MovePlans, goal: Goal, reason: &str, wall_ms: i64) {
+    let is_healing = goal.is_healing() && plans.running_for(goal).is_some();
+    plans.cancel(goal, reason);
+    if is_healing {
+        pause(plans, CANCELLATION_PAUSE_MS, wall_ms);
+    }
+}
+
+/// Replaces any earlier pause.
+pub fn pause(plans: &mut MovePlans, for_ms: u64, wall_ms: i64) {
+    plans.paused_until_ms = Some(wall_ms.saturating_add_unsigned(for_ms));
+    for goal in running_goals(plans) {
+        plans.cancel(goal, "healing was paused");
+    }
+}
+
+fn running_goals(plans: &MovePlans) -> Vec<Goal> {
+    plans.running().map(|plan| plan.goal).filter(|goal| goal.is_healing()).collect()
+}
+
+/// Healing's part in one round.
+pub(crate) struct Healing<'a> {
+    survey: &'a Survey,
+    input: &'a HealingInput,
+    absences: Absences,
+    /// Whether its moves start, or are only reported.
+    pub is_active: bool,
+    /// The goals that are due, with or without a plan.
+    goals: BTreeSet<Goal>,
+    pub timers: Timers,
+    pub check: HealingCheck,
+}
+
+impl<'a> Healing<'a> {
+    /// Counts the brokers' absences, and cancels the plans that have lost their reason.
+    pub(crate) fn review(
+        survey: &'a Survey,
+        input: &'a HealingInput,
+        plans: &mut MovePlans,
+    ) -> Self {
+        let is_off = input.config.mode == HealingMode::Off;
+        let absences = if is_off { Absences::default() } else { Absences::of(survey) };
+        let counted_until = absences.count(input, &mut plans.absent_ms);
+        let suspension = input.suspension.clone().or(absences.outage.clone()).filter(|_| !is_off);
+        let is_paused = plans.pause_left_ms(input.wall_ms).is_some();
+        if !is_paused {
+            plans.paused_until_ms = None;
+        }
+        let is_on = input.config.mode == HealingMode::On;
+        for goal in running_goals(plans) {
+            let reason = if is_on { lost_reason(survey, goal) } else { Some("healing is not on") };
+            if let Some(reason) = reason {
+                plans.cancel(goal, reason);
+            }
+        }
+        Self {
+            survey,
+            input,
+            absences,
+            is_active: is_on && !is_paused && suspension.is_none(),
+            goals: running_goals(plans).into_iter().collect(),
+            timers: Timers { counted_until, fillable_since: BTreeMap::new() },
+            check: HealingCheck { suspension, ..HealingCheck::default() },
+        }
+    }
+
+    /// The brokers whose replicas are to be made again, unless an operator is draining them.
+    pub(crate) fn replaced_brokers(&mut self, plans: &MovePlans) -> BTreeSet<BrokerId> {
+        let mut replaced = BTreeSet::new();
+        for &id in self.absences.brokers.difference(&drain::drained_brokers(plans)) {
+            let absent_ms = plans.absent_ms.get(&id).copied().unwrap_or(0);
+            let left_ms = self.input.config.replace_delay_ms.saturating_sub(absent_ms);
+            if left_ms == 0 || self.goals.contains(&Goal::Replace(id)) {
+                self.goals.insert(Goal::Replace(id));
+                replaced.insert(id);
+            } else if self.check.suspension.is_none() {
+                let left = duration_text(left_ms);
+                let note = format!("broker {id} is down, and is due for replacement in {left}");
+                self.check.notes.push(note);
+            }
+        }
+        replaced
+    }
+
+    /// Adds the moves that relieve disks, and then those that fill brokers.
+    pub(crate) fn enqueue(
+        &mut self,
+        plans: &MovePlans,
+        balance: &[PlannedPartition],
+        loads: &mut Loads<'a>,
+        queue: &mut Queue<'a>,
+    ) {
+        if self.input.config.mode == HealingMode::Off {
+            return;
+        }
+        for moved in plans.moves.iter().filter(|moved| moved.goal.emptied_broker().is_none()) {
+            if let Some(partition) = self.survey.partition(moved.partition)
+                && moved.goal.is_healing()
+            {
+                queue.of(moved.goal).add(partition, partition.missing_on(moved.to));
+            }
+        }
+        queue.exclude(balance.iter().map(|planned| planned.partition));
+        self.goals.extend(relief::enqueue(self.survey, plans, loads, queue));
+        self.enqueue_fills(plans, loads, queue);
+        for (id, broker) in &self.survey.brokers {
+            self.check.notes.extend(match broker.availability {
+                Availability::Up | Availability::Down => None,
+                Availability::Silent => Some(format!(
+                    "the disks of broker {id} are not checked: it does not answer the controller"
+                )),
+                Availability::DirectoryOffline => Some(format!(
+                    "broker {id} has a log directory that is offline, and only brokers that are \
+                     down are replaced; repair the directory, or drain the broker"
+                )),
+            });
+        }
+    }
+
+    fn enqueue_fills(&mut self, plans: &MovePlans, loads: &mut Loads<'a>, queue: &mut Queue<'a>) {
+        let is_awaited = |id: &BrokerId| {
+            let is_replaced = self.goals.contains(&Goal::Replace(*id))
+                || plans.running_for(Goal::Drain(*id)).is_some();
+            self.survey.broker(*id).availability == Availability::Silent
+                || (self.absences.brokers.contains(id) && !is_replaced)
+        };
+        let mut known = self.absences.brokers.iter().chain(self.survey.brokers.keys()).copied();
+        let fills = fill::Fills::new(self.survey, plans, loads, known.find(is_awaited));
+        let (HealingInput { config, monotonic_ms, timers, .. }, notes) =
+            (self.input, &mut self.check.notes);
+        let since = |id| timers.fillable_since.get(&id).copied().unwrap_or(*monotonic_ms);
+        let left_ms = |id| match plans.running_for(Goal::Fill(id)) {
+            Some(_) => 0,
+            None => config.fill_delay_ms.saturating_sub(monotonic_ms.saturating_sub(since(id))),
+        };
+        let mut receivers = fills.receivers.clone();
+        receivers.sort_by_key(|receiver| left_ms(receiver.id));
+        for receiver in receivers {
+            let (id, choice) = (receiver.id, fills.choose(receiver, loads, queue));
+            let is_running = plans.running_for(Goal::Fill(id)).is_some();
+            if !is_running && choice.moves.is_empty() {
+                notes.push(format!("{receiver}, but {}", choice.why_none(loads)));
+                continue;
+            }
+            self.timers.fillable_since.extend((!is_running).then(|| (id, since(id))));
+            if left_ms(id) > 0 {
+                let left = duration_text(left_ms(id));
+                notes.push(format!("{receiver}, and is due to be filled in {left}"));
+            } else {
+                self.goals.insert(Goal::Fill(id));
+                choice.enqueue(Goal::Fill(id), queue);
+            }
+        }
+    }
+
+    /// Makes plans of the goals whose moves can start, and proposals of the others.
+    pub(crate) fn begin(
+        &mut self,
+        plans: &mut MovePlans,
+        queue: &mut Queue<'_>,
+        loads: &Loads<'_>,
+    ) {
+        let ready: BTreeSet<Goal> = queue.ready.iter().map(|ready| ready.goal).collect();
+        let running = running_goals(plans);
+        for &goal in self.goals.iter().filter(|goal| !running.contains(goal)) {
+            let (progress, can_start) = (queue.of(goal).progress(loads), ready.contains(&goal));
+            if can_start && self.is_active {
+                plans.insert(MovePlan {
+                    goal,
+                    state: PlanState::Running,
+                    started_at_ms: self.input.wall_ms,
+                    total: progress.left,
+                    bytes_per_second: None,
+                    has_cordon: false,
+                });
+                plans.supersede_healing(goal);
+            } else if can_start || !progress.obstacles.is_empty() {
+                self.check.proposals.push(Proposal { goal, can_start, progress });
+            }
+        }
+    }
+}
+
+/// Why a plan of healing is no longer needed, or no longer possible.
+fn lost_reason(survey: &Survey, goal: Goal) -> Option<&'static str> {
+    let is_down = |id| survey.broker(id).availability == Availability::Down;
+    match goal {
+        Goal::Replace(id) if !is_down(id) => Some("the broker is back"),
+        Goal::Fill(id) if survey.broker(id).is_cordoned => Some("the broker is cordoned"),
+        Goal::Fill(id) | Goal::Relieve(id) if !survey.members.contains(&id) => {
+            Some("the broker is down")
+        }
+        _ => None,
+    }
+}

@@ -1,0 +1,197 @@
+//! Chosen cases of healing. The simulator in `tests/simulation/moves` has random ones.
+#![allow(clippy::indexing_slicing)]
+
+use super::*;
+use crate::round::Round;
+use crate::survey::MeasuredLog;
+use crate::tests::{GB, Site, ids};
+
+const MINUTE_MS: u64 = 60_000;
+
+impl Site {
+    /// With the default delays.
+    fn healing(racks: &str, partitions: &[&[i32]]) -> Self {
+        let mut site = Self::new(racks, partitions);
+        let (replace_delay_ms, fill_delay_ms) = (30 * MINUTE_MS, 10 * MINUTE_MS);
+        site.healing.config =
+            HealingConfig { mode: HealingMode::On, replace_delay_ms, fill_delay_ms };
+        site
+    }
+
+    fn kill(&mut self, id: i32) {
+        self.broker(id).availability = Availability::Down;
+        for partition in &mut self.survey.partitions {
+            partition.complete.retain(|other| other.0 != id);
+            partition.leader = partition.complete.first().copied();
+        }
+    }
+
+    /// Returns the last round.
+    fn wait(&mut self, minutes: u64) -> Round {
+        for _ in 0..minutes {
+            self.round();
+            self.healing.monotonic_ms += MINUTE_MS;
+            self.healing.wall_ms += MINUTE_MS.cast_signed();
+        }
+        self.round()
+    }
+
+    /// Completes moves until no more start. Old logs stay on their disks. Returns how many moved.
+    fn finish(&mut self) -> usize {
+        let mut count = 0;
+        while !self.plans.moves.is_empty() {
+            count += self.plans.moves.len();
+            for moved in self.plans.moves.clone() {
+                let partition = &mut self.survey.partitions[moved.partition.1 as usize];
+                (partition.adding, partition.removing) = (Vec::new(), Vec::new());
+                partition.complete.retain(|id| *id != moved.from);
+                partition.complete.push(moved.to);
+                self.broker(moved.to.0).disks[0].free_bytes -= GB;
+            }
+            self.round();
+        }
+        count
+    }
+
+    fn use_disk(&mut self, id: i32, percent: i64) {
+        let log = MeasuredLog { broker: BrokerId(id), disk: 0, bytes: GB };
+        let partitions = self.survey.partitions.iter_mut();
+        let held = partitions.filter(|partition| partition.replicas.contains(&log.broker));
+        let mut log_bytes = 0;
+        for partition in held {
+            partition.logs.retain(|other| other.broker != log.broker);
+            partition.logs.push(log);
+            log_bytes += GB;
+        }
+        let disk = &mut self.broker(id).disks[0];
+        (disk.total_bytes, disk.free_bytes) = (100 * GB, (100 - percent) * GB);
+        disk.log_bytes = log_bytes;
+    }
+
+    fn count_on(&self, id: i32, positions: usize) -> usize {
+        let partitions = self.survey.partitions.iter();
+        let replicas = partitions.flat_map(|partition| partition.replicas.iter().take(positions));
+        replicas.filter(|other| other.0 == id).count()
+    }
+}
+
+fn six_brokers() -> Site {
+    Site::healing("abcabc", &[&[1, 2, 3], &[4, 5, 6]])
+}
+
+#[test]
+fn an_absence_outlasts_the_controller_and_time_without_a_quorum_does_not_count() {
+    let mut site = six_brokers();
+    site.kill(3);
+    site.wait(20);
+    site.healing.timers = Timers::default();
+    site.wait(5);
+    site.healing.monotonic_ms += 600 * MINUTE_MS;
+    let notes = site.wait(1).healing.notes;
+    assert_eq!(notes, ["broker 3 is down, and is due for replacement in 3 min"]);
+    assert_eq!(Vec::from_iter(site.wait(3).reassignments.into_values()), [ids(&[1, 2, 6])]);
+    site.broker(3).availability = Availability::Up;
+    assert_eq!(site.next_replicas(), [ids(&[1, 2, 3])]);
+    assert!(site.plans.absent_ms.is_empty());
+}
+
+#[test]
+fn a_failure_during_a_pause_is_healed_after_it() {
+    let mut site = six_brokers();
+    pause(&mut site.plans, 120 * MINUTE_MS, 0);
+    site.kill(3);
+    assert!(site.wait(119).healing.proposals[0].can_start && site.plans.is_idle());
+    assert_eq!(site.wait(1).reassignments.len(), 1);
+}
+
+#[test]
+fn a_proposal_does_not_hold_up_a_drain() {
+    let mut site = six_brokers();
+    site.healing.config.mode = HealingMode::Plan;
+    site.kill(3);
+    assert_eq!(site.wait(30).healing.proposals[0].goal, Goal::Replace(BrokerId(3)));
+    site.drain(1).unwrap();
+    assert_eq!(site.next_replicas(), [ids(&[4, 2, 3])]);
+}
+
+#[test]
+fn a_drain_takes_over_the_moves_of_a_replacement() {
+    let mut site = six_brokers();
+    site.kill(3);
+    site.wait(30);
+    site.drain(3).unwrap();
+    assert!(site.next_replicas().is_empty());
+    assert_eq!(site.plans.moves[0].goal, Goal::Drain(BrokerId(3)));
+}
+
+#[test]
+fn a_replacement_gives_up_no_rack_and_redirects_no_reassignment() {
+    let mut site = six_brokers();
+    site.broker(6).is_cordoned = true;
+    site.kill(3);
+    let obstacle = |round: Round| round.healing.proposals[0].progress.obstacles.concat();
+    assert!(obstacle(site.wait(30)).ends_with("start or add one in rack c"));
+    site.broker(6).is_cordoned = false;
+    site.survey.partitions[0].adding = ids(&[3]);
+    assert!(obstacle(site.round()).starts_with("another reassignment of t-0"));
+}
+
+#[test]
+fn a_partition_whose_only_replica_is_down_does_not_hold_up_the_others() {
+    let mut site = Site::healing("aaa", &[&[3], &[1, 3], &[2]]);
+    site.kill(3);
+    site.wait(30);
+    assert_eq!(site.finish(), 1);
+    let progress = &site.round().progress[&Goal::Replace(BrokerId(3))];
+    assert!(progress.obstacles.concat().starts_with("there is no leader to copy from for t-0"));
+}
+
+#[test]
+fn a_new_broker_gets_its_share_of_its_rack_and_of_the_leaders() {
+    let mut site = Site::healing("abca", &[&[1, 2, 3][..], &[2, 3, 1], &[3, 1, 2]].repeat(8));
+    let notes = site.wait(7).healing.notes;
+    assert_eq!(
+        notes,
+        ["broker 4 has 0 of its share of 12 replicas, and is due to be filled in 3 min"]
+    );
+    site.wait(3);
+    assert_eq!(site.finish(), 12);
+    assert_eq!([1, 2, 4].map(|id| site.count_on(id, 3)), [12, 24, 12]);
+    assert_eq!([1, 4].map(|id| site.count_on(id, 1)), [4, 4]);
+    assert!(site.wait(60).healing.notes.is_empty() && site.plans.is_idle());
+}
+
+#[test]
+fn a_broker_is_filled_only_while_it_is_not_cordoned_and_has_room() {
+    let mut site = Site::healing("aa", &[&[1][..]; 40]);
+    site.use_disk(2, 65);
+    site.broker(2).is_cordoned = true;
+    assert!(site.wait(60).plans.is_idle());
+    site.broker(2).is_cordoned = false;
+    site.wait(10);
+    assert_eq!(site.finish(), 4);
+    assert!(site.wait(60).healing.notes[0].ends_with("more would fill its disk beyond 70 %"));
+}
+
+#[test]
+fn a_relief_ends_below_the_limit_although_the_old_logs_are_not_deleted_yet() {
+    let mut site = Site::healing("aa", &[[&[1][..]; 40], [&[2][..]; 40]].concat());
+    site.use_disk(1, 80);
+    assert!(site.wait(60).plans.is_idle());
+    site.use_disk(1, 82);
+    site.round();
+    assert_eq!(site.finish(), 7);
+    assert!(site.wait(60).plans.is_idle());
+}
+
+#[test]
+fn other_disks_are_filled_to_the_limit_only_for_one_far_above_it() {
+    let mut site = Site::healing("aa", &[[&[1][..]; 40], [&[2][..]; 40]].concat());
+    site.use_disk(1, 82);
+    site.use_disk(2, 76);
+    let proposal = site.round().healing.proposals.remove(0);
+    assert!(proposal.progress.obstacles[0].contains("disks beyond 75 %"), "{proposal:?}");
+    site.use_disk(1, 95);
+    site.round();
+    assert_eq!(site.finish(), 3);
+}

@@ -1,0 +1,53 @@
+//! Healing in running brokers, as an operator sees and steers it.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use ottla_storage::disk::files::FileSystem;
+
+use super::moves::{MB, Site, SmallDisk};
+
+const SET: &str = "configs set broker default";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dead_broker_is_replaced_once_healing_is_on_and_not_paused() {
+    let mut site = Site::new(3, &[("orders", &[1, 3])]).await;
+    site.until_printed("cluster status", "healing: plan only, nothing to do").await;
+    site.stop(3).await;
+    site.until_printed("why topic orders", "Broker 3 is down, and is due for replacement").await;
+    site.must(&format!("{SET} cluster.healing.replace.delay.ms=1")).await;
+    site.until_printed("cluster status", "of broker 3 would move 1 replica (3.0 MB)").await;
+    site.until_printed("why cluster", "is due, but healing only plans").await;
+
+    site.must(&format!("{SET} cluster.healing=on cluster.moves.bytes.per.second=1")).await;
+    for stop in ["cluster pause --for 2h", "cluster moves --cancel"] {
+        site.until_replicas("orders", &[1, 2, 3]).await;
+        site.must(stop).await;
+        site.until_replicas("orders", &[1, 3]).await;
+        site.until_printed("cluster status", "healing: on, paused for another").await;
+        site.must("cluster resume").await;
+    }
+    assert!(site.run("cluster pause --for 8d").await.stderr.contains("at most 7 days"));
+    site.must(&format!("{SET} cluster.moves.bytes.per.second=50000000")).await;
+    site.until_replicas("orders", &[1, 2]).await;
+    site.until_printed("cluster moves", "replacement of broker 3: complete").await;
+    site.brokers.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_broker_is_filled_and_relieved_when_its_disk_fills() {
+    let mut site = Site::new(1, &["a", "b", "c"].map(|name| (name, &[1][..]))).await;
+    let disks = [(); 2].map(|()| Arc::new(SmallDisk(AtomicU64::new(900 * MB))));
+    for (id, disk) in (2..).zip(&disks) {
+        site.brokers.start_broker_on(id, FileSystem::with_hook(disk.clone())).await.unwrap();
+    }
+    site.must(&format!("{SET} cluster.healing=on cluster.healing.fill.delay.ms=1")).await;
+    for id in [2, 3] {
+        let complete = format!("filling of broker {id}: complete, 3.0 MB of 3.0 MB");
+        site.until_printed("cluster moves", &complete).await;
+    }
+    disks[0].0.store(100 * MB, Ordering::Relaxed);
+    site.until_printed("cluster moves", "disk relief of broker 2: complete, 3.0 MB").await;
+    site.until_printed("cluster status", "broker 2 has 0 of its share of 1 replica, but").await;
+    site.brokers.stop().await;
+}
