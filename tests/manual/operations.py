@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Follows the production checklist, the upgrade and the restore, with the commands of their pages.
+"""Follows the production checklist, the upgrade, the restore and adding a broker, with the commands of their pages.
 
 usage: machines/run FOLDER /checkout/tests/manual/operations.py
 
@@ -106,6 +106,13 @@ def restore() -> None:
     expect(read == "next\n", "the shop has its login, its permissions and its offsets")
 
 
+def add_broker() -> None:
+    [commands] = blocks("scaling.md")
+    run(commands)
+    run("ottla configs set broker default cluster.healing.fill.delay.ms=1s")
+    until(lambda: "filling of broker 4: complete" in run("ottla cluster moves"), "the new broker has its share", pause_s=1)
+
+
 def main() -> None:
     if not Path("/run/machines").is_dir():
         sys.exit(__doc__)
@@ -113,11 +120,12 @@ def main() -> None:
         set_up()
         upgrade()
         restore()
+        add_broker()
     except Failed as failure:
         for host in HOSTS:
             attempt(f"ssh {host} 'tail -n 8 /run/ottla-*.log'")
         sys.exit(f"FAILED: {failure}")
-    print("operations: 3 passed, 0 failed")
+    print("operations: 4 passed, 0 failed")
 
 
 if __name__ == "__main__":

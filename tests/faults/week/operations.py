@@ -123,14 +123,16 @@ def reassign(site, name, chance):
     conclude(writer)
 
 
-@operation("cluster drain", "cluster moves", "cluster undrain", "cluster remove", occupies="brokers")
+@operation("cluster drain", "cluster moves", "cluster undrain", "cluster remove", "cluster pause", "cluster resume", occupies="brokers")
 def drain(site, name, _chance):
     """A fourth broker gets replicas, is drained, and leaves."""
     spare, writer = site.add_spare_broker(), busy_topic(site, name)
     # With two replicas there is a broker to drain to, whichever the fault takes.
     move(site, name, [[spare.node, 1], [3, spare.node]])
     yield
+    site.insist("cluster", "pause")
     site.insist("cluster", "drain", spare.node, "--no-wait")
+    site.insist("cluster", "resume")
     site.insist("cluster", "moves", "--cancel")
     site.insist("cluster", "undrain", spare.node)
     site.insist("cluster", "drain", spare.node)
