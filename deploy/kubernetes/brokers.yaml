@@ -41,6 +41,7 @@ data:
     sasl.scram.initial.users=${file:/etc/ottla/broker.secrets:sasl.scram.initial.users}
     delegation.token.secret.key=${file:/etc/ottla/broker.secrets:delegation.token.secret.key}
     http.auth.token=${file:/etc/ottla/broker.secrets:http.auth.token}
+    cluster.healing=plan
     default.replication.factor=3
     min.insync.replicas=2
     sasl.enabled.mechanisms=SCRAM-SHA-512,SCRAM-SHA-256
@@ -69,6 +70,7 @@ data:
     sasl.scram.initial.users=${file:/etc/ottla/broker.secrets:sasl.scram.initial.users}
     delegation.token.secret.key=${file:/etc/ottla/broker.secrets:delegation.token.secret.key}
     http.auth.token=${file:/etc/ottla/broker.secrets:http.auth.token}
+    cluster.healing=plan
     default.replication.factor=3
     min.insync.replicas=2
     sasl.enabled.mechanisms=SCRAM-SHA-512,SCRAM-SHA-256
@@ -97,6 +99,7 @@ data:
     sasl.scram.initial.users=${file:/etc/ottla/broker.secrets:sasl.scram.initial.users}
     delegation.token.secret.key=${file:/etc/ottla/broker.secrets:delegation.token.secret.key}
     http.auth.token=${file:/etc/ottla/broker.secrets:http.auth.token}
+    cluster.healing=plan
     default.replication.factor=3
     min.insync.replicas=2
     sasl.enabled.mechanisms=SCRAM-SHA-512,SCRAM-SHA-256
@@ -165,7 +168,7 @@ spec:
         app.kubernetes.io/component: broker
       annotations:
         # Restarts the pods when their configuration changes.
-        checksum/config: d802d286548c173723a839145c25476353715c71b9eb1abbab97ed3f6c187107
+        checksum/config: 1e789885d293887c3f2a82404658be1883c75f88e414c35036beb7b77938d5c8
     spec:
       terminationGracePeriodSeconds: 180
       automountServiceAccountToken: false

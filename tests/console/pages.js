@@ -10,7 +10,7 @@ const SECTIONS = [
   ["/groups", "No groups yet", "billing"],
   ["/schemas", "No schemas yet", "orders-value"],
   ["/transactions", "No transactions yet", "payments-1"],
-  ["/brokers", "Broker 1", "Directory"],
+  ["/brokers", "Broker 1", "Directory", "Healing: plan only"],
   ["/coordinators", "Leader", "Member 1"],
   ["/deleted-topics", "No deleted topics", "mistake"],
   ["/users", "No users yet", "alice"],

@@ -15,6 +15,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use ottla_common::tasks;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::additions::{SPARE_BYTES_TAG, tagged_field};
 use ottla_protocol::messages::describe_log_dirs::request::DescribableLogDirTopic;
@@ -30,8 +31,8 @@ use ottla_storage::log::Log;
 use super::shared::authorization::{Operation, Resource};
 use super::shared::context::Context;
 
-pub(crate) fn handle(
-    context: &Context,
+pub(crate) async fn handle(
+    context: Context,
     request: DescribeLogDirsRequest,
 ) -> DescribeLogDirsResponse {
     if !context.is_authorized(Operation::Describe, Resource::Cluster) {
@@ -40,6 +41,12 @@ pub(crate) fn handle(
             ..DescribeLogDirsResponse::default()
         };
     }
+    let _one_at_a_time = context.parts.measuring_disks.lock().await;
+    tasks::block_in_place(|| describe_all(&context, &request))
+}
+
+/// Waits for the disks.
+fn describe_all(context: &Context, request: &DescribeLogDirsRequest) -> DescribeLogDirsResponse {
     let asked = request.topics.as_deref().map(asked_partitions);
     let is_asked = |log: &&Arc<Log>| {
         let partition = log.topic_partition();

@@ -85,6 +85,7 @@ impl Mover {
                 mode: config.healing.mode,
                 pause_left_ms: plans.pause_left_ms(wall_ms),
                 check: self.checks.result(&Basis::of(&image, wall_ms)),
+                failure: self.failure.lock().clone(),
             },
             ..reply
         })

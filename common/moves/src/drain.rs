@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use ottla_common::cluster_tree::{Goal, MovePlan, MovePlans, PlanState};
 use ottla_common::types::BrokerId;
 
+use crate::limits::FILL_MARGIN_PERCENT;
 use crate::load::{BrokerLoad, Loads};
 use crate::obstacles::{Obstacle, Obstacles, names};
 use crate::queue::{Queue, ReadyMove};
@@ -233,7 +234,9 @@ impl Drains<'_> {
                 racks.iter().find(|rack| !taken.contains(rack)).map(ToString::to_string)
             };
             let obstacle = if self.replaced.contains(&from) {
-                unused(&self.all_racks).map(|rack| Obstacle::NoOtherBrokerInRack(Some(rack)))
+                let is_unknown = self.survey.rack(from).is_none() && !candidates.is_empty();
+                (unused(&self.all_racks).map(|rack| Obstacle::NoSuccessor(Some(rack))))
+                    .or(is_unknown.then_some(Obstacle::RackUnknown(from)))
             } else {
                 unused(&self.racks).map(Obstacle::RackAway)
             };
@@ -243,19 +246,25 @@ impl Drains<'_> {
             }
         }
         let ceiling = self.survey.limits.ceiling();
+        // A disk that ends just below the limit would have to be relieved next.
+        let comfortable = Ceiling::strict(self.survey.limits.percent_below(FILL_MARGIN_PERCENT));
         let fits = |load: &BrokerLoad<'_>, ceiling| load.place_for(partition, ceiling).is_some();
         let best = (candidates.iter())
             .filter(|(_, load)| load.broker.takes_replicas() && fits(load, ceiling))
             .min_by_key(|(id, load)| {
                 let shares_rack = (is_in(load, &used), is_in(load, &used_now));
                 let is_full = !fits(load, Ceiling::strict(ceiling.percent));
-                (shares_rack, is_full, load.has_stall, partition.missing_on(**id), load.replicas)
+                let ease = (load.has_stall, partition.missing_on(**id));
+                (shares_rack, is_full, ease, !fits(load, comfortable), load.replicas)
             });
         if let Some((id, _)) = best {
             return Some(**id);
         }
         let obstacle = match candidates.iter().find(|(_, load)| !load.broker.takes_replicas()) {
             Some((silent, _)) => Obstacle::Unavailable(**silent),
+            None if candidates.is_empty() && self.replaced.contains(&from) => {
+                Obstacle::NoSuccessor(None)
+            }
             None if candidates.is_empty() => Obstacle::NoOtherBroker,
             None => {
                 obstacles.full.extend(candidates.iter().map(|(id, _)| **id));

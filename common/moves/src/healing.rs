@@ -23,7 +23,7 @@ use crate::limits::CANCELLATION_PAUSE_MS;
 use crate::load::Loads;
 use crate::queue::Queue;
 use crate::requests::{HealingCheck, Proposal};
-use crate::survey::{Availability, Survey};
+use crate::survey::{Availability, Disk, Survey};
 
 /// What healing depends on, besides the survey and the plans.
 #[derive(Clone, Debug, Default)]
@@ -153,8 +153,16 @@ impl<'a> Healing<'a> {
         queue.exclude(balance.iter().map(|planned| planned.partition));
         self.goals.extend(relief::enqueue(self.survey, plans, loads, queue));
         self.enqueue_fills(plans, loads, queue);
+        queue.put_reliefs_first();
         for (id, broker) in &self.survey.brokers {
+            let is_full = |disk: &Disk| disk.room(0, self.survey.limits.ceiling()) < 0;
+            let is_tended = self.goals.contains(&Goal::Relieve(*id))
+                || plans.running_for(Goal::Drain(*id)).is_some();
             self.check.notes.extend(match broker.availability {
+                Availability::Up if !is_tended && broker.disks.iter().any(is_full) => Some(format!(
+                    "a disk of broker {id} is above the limit until the logs of replicas that have \
+                     moved are deleted; their partitions have to be in sync for that"
+                )),
                 Availability::Up | Availability::Down => None,
                 Availability::Silent => Some(format!(
                     "the disks of broker {id} are not checked: it does not answer the controller"
@@ -224,6 +232,9 @@ impl<'a> Healing<'a> {
                     has_cordon: false,
                 });
                 plans.supersede_healing(goal);
+                if let Goal::Replace(id) = goal {
+                    plans.cancel(Goal::Balance, format!("broker {id} is being replaced"));
+                }
             } else if can_start || !progress.obstacles.is_empty() {
                 self.check.proposals.push(Proposal { goal, can_start, progress });
             }

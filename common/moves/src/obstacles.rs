@@ -17,8 +17,12 @@ pub(crate) enum Obstacle {
     NoOtherBroker,
     /// No broker of this rack takes replicas now, and any other would cost the partition a rack.
     RackAway(String),
-    /// Healing has no broker for the replica, in this rack or in one that the partition lacks.
-    NoOtherBrokerInRack(Option<String>),
+    /// A replacement finds no broker. One in this rack would do.
+    NoSuccessor(Option<String>),
+    /// The same for a relief.
+    NoReceiver(Option<String>),
+    /// That of a broker that is down.
+    RackUnknown(BrokerId),
     /// The broker that is to get the replica.
     Unavailable(BrokerId),
     NoRoom,
@@ -45,7 +49,11 @@ pub(crate) struct Obstacles<'a> {
 
 impl<'a> Obstacles<'a> {
     pub(crate) fn add(&mut self, obstacle: Obstacle, partition: &'a SurveyedPartition) {
-        self.partitions.entry(obstacle).or_default().push(partition);
+        let is_per_replica = obstacle == Obstacle::NoRoom;
+        let held = self.partitions.entry(obstacle).or_default();
+        if is_per_replica || held.last().is_none_or(|last| last.key != partition.key) {
+            held.push(partition);
+        }
     }
 
     /// For an obstacle that holds up no partition in particular.
@@ -77,7 +85,7 @@ impl<'a> Obstacles<'a> {
             Obstacle::Unmeasured => {
                 format!("no in-sync replica of {names} has told the controller its size")
             }
-            Obstacle::NoOtherBroker | Obstacle::NoOtherBrokerInRack(None) => format!(
+            Obstacle::NoOtherBroker => format!(
                 "{names} {is} on every other broker that takes replicas; add a broker, or reduce \
                  the replicas"
             ),
@@ -85,9 +93,23 @@ impl<'a> Obstacles<'a> {
                 "no broker of rack {rack} can take {names}; start one, or cancel all drains and \
                  request them again to use the other racks"
             ),
-            Obstacle::NoOtherBrokerInRack(Some(rack)) => format!(
-                "no other broker can take {names} and keep the racks apart; start or add one in \
-                 rack {rack}"
+            Obstacle::NoSuccessor(rack) | Obstacle::NoReceiver(rack) => {
+                let is_relief = matches!(obstacle, Obstacle::NoReceiver(_));
+                let remedy = if is_relief { "free space" } else { "start the broker" };
+                match rack {
+                    None => format!(
+                        "{names} {is} on every other broker that takes replicas; {remedy}, or add \
+                         a broker"
+                    ),
+                    Some(rack) => format!(
+                        "no other broker can take {names} and keep the racks apart; {remedy}, or \
+                         add a broker in rack {rack}"
+                    ),
+                }
+            }
+            Obstacle::RackUnknown(id) => format!(
+                "the rack of broker {id} is unknown, so {names} could lose one; start the broker, \
+                 or drain it"
             ),
             Obstacle::Unavailable(id) => {
                 format!("broker {id}, which is to get {names}, {}", state_of(*id, loads))

@@ -86,18 +86,30 @@ impl<'a> Queue<'a> {
     /// Adds a move that has room, unless its partition cannot move now.
     pub(crate) fn offer(&mut self, offered: ReadyMove<'a>) {
         let ReadyMove { goal, partition, from, .. } = offered;
-        if !self.taken.insert(partition.key) {
+        if self.is_taken(partition) && partition.leader.is_some() {
             return;
         }
         // A reassignment to a broker that has died never ends, so an operator's drain redirects it.
         let redirects = !goal.is_healing()
             && partition.adding.contains(&from)
             && !partition.complete.contains(&from);
-        match obstacle_of(partition) {
-            None => self.ready.push(offered),
-            Some(Obstacle::Reassigning) if redirects => self.ready.push(offered),
+        match obstacle_of(partition).filter(|found| !(redirects && *found == Obstacle::Reassigning))
+        {
             Some(obstacle) => self.of(goal).obstacles.add(obstacle, partition),
+            None => {
+                self.taken.insert(partition.key);
+                self.ready.push(offered);
+            }
         }
+    }
+
+    /// Lets reliefs pass all moves but those that rescue a last copy. They are short, and their
+    /// disks could fill up during a long drain.
+    pub(crate) fn put_reliefs_first(&mut self) {
+        self.ready.sort_by_key(|ReadyMove { goal, partition, .. }| {
+            let is_last_copy = partition.complete.len() <= 1 && partition.replicas.len() > 1;
+            (!is_last_copy, !matches!(goal, Goal::Relieve(_)))
+        });
     }
 
     /// Why a relief or a filling has to choose another replica. The old log would stay on its disk

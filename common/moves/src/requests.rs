@@ -104,6 +104,8 @@ pub struct HealingReport {
     pub pause_left_ms: Option<u64>,
     /// `None` until the controller has checked the cluster with its present brokers and configs.
     pub check: Option<HealingCheck>,
+    /// Why the checks keep failing.
+    pub failure: Option<String>,
 }
 
 impl HealingReport {

@@ -56,7 +56,9 @@ pub fn decide(
     let replaced = healing.replaced_brokers(&decision.round.plans);
     let mut loads = Loads::new(survey, &decision.round.plans.moves);
     let mut in_progress = Queue::new(&decision.round.plans);
-    decision.review_moves(&mut loads, &mut in_progress);
+    let mut emptied = drain::drained_brokers(&decision.round.plans);
+    emptied.extend(replaced.iter().filter(|_| healing.is_active));
+    decision.review_moves(&emptied, &mut loads, &mut in_progress);
     let plans = &decision.round.plans;
     let balance = plans.running_for(Goal::Balance).map_or(&[][..], |_| balance);
     let enqueue = |replaced: &BTreeSet<BrokerId>| {
@@ -71,6 +73,7 @@ pub fn decide(
         .then(|| if replaced.is_empty() { queue.clone() } else { enqueue(&BTreeSet::new()).1 });
     healing.enqueue(plans, balance, &mut planned, &mut queue);
     healing.begin(&mut decision.round.plans, &mut queue, &loads);
+    queue.ready.retain(|ready| decision.round.plans.running_for(ready.goal).is_some());
     decision.start_moves(without_healing.as_ref().unwrap_or(&queue));
     let goals: Vec<Goal> = decision.round.plans.running().map(|plan| plan.goal).collect();
     for goal in goals {
@@ -125,9 +128,12 @@ impl<'a> Decision<'a> {
 
     /// Reverts the moves that should not continue, the newest first, and notes what holds up the
     /// others.
-    fn review_moves(&mut self, loads: &mut Loads<'_>, queue: &mut Queue<'a>) {
-        let plans = self.round.plans.running();
-        let emptied: Vec<_> = plans.filter_map(|plan| plan.goal.emptied_broker()).collect();
+    fn review_moves(
+        &mut self,
+        emptied: &BTreeSet<BrokerId>,
+        loads: &mut Loads<'_>,
+        queue: &mut Queue<'a>,
+    ) {
         for moved in std::mem::take(&mut self.round.plans.moves).into_iter().rev() {
             let Some(partition) = self.survey.partition(moved.partition) else { continue };
             let is_up = self.survey.broker(moved.to).availability == Availability::Up;
@@ -140,6 +146,11 @@ impl<'a> Decision<'a> {
                 Some("the new broker is being drained or replaced")
             } else if !is_up && self.stalls.idle_ms(&moved) >= STALL_MS {
                 Some("the new broker is not available")
+            } else if is_stalled
+                && moved.goal.emptied_broker().is_none()
+                && moved.replicas_before().iter().any(|id| emptied.contains(id))
+            {
+                Some("it is stalled, and holds up a drain or a replacement")
             } else {
                 loads.shed(&moved, partition).then_some("the new disk has no room any more")
             };

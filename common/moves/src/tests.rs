@@ -24,7 +24,7 @@ pub(crate) struct Site {
     pub survey: Survey,
     pub plans: MovePlans,
     pub healing: HealingInput,
-    stalls: Stalls,
+    pub stalls: Stalls,
 }
 
 impl Site {

@@ -9,7 +9,7 @@ pub const TURN_ON: &str = "configs set broker default cluster.healing=on";
 
 /// Such as `on, nothing to do`.
 pub fn summary(reply: &MoveReply) -> String {
-    let HealingReport { mode, pause_left_ms, check } = &reply.healing;
+    let HealingReport { mode, pause_left_ms, check, .. } = &reply.healing;
     let mode = match mode {
         HealingMode::On => "on",
         HealingMode::Plan => "plan only",
@@ -28,7 +28,7 @@ pub fn summary(reply: &MoveReply) -> String {
 
 /// What healing waits for, would do or cannot do, each as a clause. Its plans are not among them.
 pub fn details(report: &HealingReport) -> Vec<String> {
-    let Some(check) = &report.check else { return Vec::new() };
+    let Some(check) = &report.check else { return Vec::from_iter(report.failure.clone()) };
     let suspension = check.suspension.iter().map(|reason| format!("no moves start while {reason}"));
     let proposals = check.proposals.iter().flat_map(proposal_texts);
     suspension.chain(proposals).chain(check.notes.iter().cloned()).collect()

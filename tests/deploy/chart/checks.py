@@ -42,6 +42,10 @@ def make_secrets(*options, namespace=NAMESPACE, folder=SECURE):
     run("kubectl", "apply", "-f", "-", stdin=run(DEPLOY / "kubernetes/make-secrets", *options, namespace, folder))
 
 
+def healing(stored: dict) -> str:
+    return re.findall(r"^cluster\.healing=(.*)", stored["ConfigMap", "ottla-broker"]["data"]["broker-0.properties"], re.M)[0]
+
+
 def check_templates():
     run("helm", "lint", "--strict", CHART)
     chart = yaml.safe_load((CHART / "Chart.yaml").read_text())
@@ -72,6 +76,8 @@ def check_templates():
         return render(values)["StatefulSet", "broker"]["spec"]["template"] != default["StatefulSet", "broker"]["spec"]["template"]
 
     check("another config restarts the brokers", restarts({"brokers": {"config": {"num.partitions": 2}}}))
+    for config, mode in [({}, "plan"), ({"cluster.healing": True}, "on"), ({"cluster.healing": False}, "off")]:
+        check(f"without an API server, {config} sets healing to {mode}", healing(render({"brokers": {"config": config}})) == mode)
     check("more brokers restart none", not restarts({"brokers": {"replicas": 5}}))
     racks = [render({"brokers": {"racks": ["a", "b", last]}})["StatefulSet", "broker"] for last in "ac"]
     check("another rack of the last broker restarts the brokers", racks[0] != racks[1])
@@ -136,6 +142,7 @@ def install():
     result = attempt("helm", "upgrade", "ottla", CHART, "-n", NAMESPACE, "--reuse-values", "--set=coordinators.replicas=1")
     check("an upgrade cannot shrink the ensemble", "keep coordinators.replicas at 3" in result.stderr, result.stderr)
     stored = objects(NAMESPACE)
+    check("a new cluster heals itself, also after an upgrade", healing(stored) == "on")
     for kind in ("broker", "coordinator"):
         pod = stored["StatefulSet", kind]["spec"]["template"]["spec"]
         check(f"tainted nodes do not count for {kind}s", pod["topologySpreadConstraints"][0]["nodeTaintsPolicy"] == "Honor")
@@ -144,9 +151,11 @@ def install():
     check("a load balancer has no node port, and keeps addresses",
           "nodePort" not in service["ports"][0] and service["externalTrafficPolicy"] == "Local", service)
     run("kubectl", "delete", "statefulset", "broker", "coordinator", "-n", NAMESPACE)
+    run("kubectl", "delete", "configmap", "ottla-broker", "-n", NAMESPACE)
     run("helm", "upgrade", "ottla", CHART, "-n", NAMESPACE, "--reuse-values",
         "--set=brokers.storage=200Gi,coordinators.replicas=1,brokers.replicas=1,ipv6=true")
     single = objects(NAMESPACE)
+    check("an upgrade does not turn healing on", healing(single) == "plan")
     check("without their StatefulSets, storage and members can change", single["StatefulSet", "coordinator"]["spec"]["replicas"] == 1)
     for server in servers:
         server.kill()

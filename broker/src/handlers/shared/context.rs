@@ -83,6 +83,9 @@ pub struct Parts {
     pub schemas: Arc<Schemas>,
     pub mirrors: Arc<Mirrors>,
     pub(crate) mover: Arc<Mover>,
+    /// Held during DescribeLogDirs, so that a disk that hangs takes one thread however often the
+    /// controller asks.
+    pub(crate) measuring_disks: tokio::sync::Mutex<()>,
     pub(crate) tiering: Arc<Tiering>,
     pub logins: Arc<Logins>,
     pub metrics: Arc<Metrics>,
@@ -194,6 +197,7 @@ impl Parts {
             schemas: services.schemas,
             mirrors: services.mirrors,
             mover: services.mover,
+            measuring_disks: tokio::sync::Mutex::default(),
             tiering: services.tiering,
             metrics,
             problems: services.problems,

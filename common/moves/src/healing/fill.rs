@@ -71,7 +71,8 @@ impl<'a> Choice<'a> {
 
 pub(super) struct Fills<'a> {
     survey: &'a Survey,
-    /// The brokers that are being filled, and those with under half of their share.
+    /// The brokers that are being filled, and those with under half of their share, in the order
+    /// of their IDs. They give no replicas.
     pub receivers: Vec<Receiver>,
     /// The brokers that take replicas, in the order of their IDs. Only these give any.
     open: Vec<BrokerId>,
@@ -91,7 +92,10 @@ impl<'a> Fills<'a> {
     ) -> Self {
         let open = loads.open_brokers(&drain::drained_brokers(plans));
         let shares = shares(survey, loads, &open);
-        let free_percent = |id| survey.broker(id).disks.iter().map(Disk::free_percent).max();
+        let free_percent = |id| {
+            let disks = survey.broker(id).disks.iter().filter(|disk| !disk.is_cordoned);
+            disks.map(Disk::free_percent).max()
+        };
         let most_free = open.iter().filter_map(|id| free_percent(*id)).max().unwrap_or(0);
         let receivers = loads.brokers.iter().filter_map(|(&id, load)| {
             let (replicas, share) = (load.replicas, shares.get(&id).copied().unwrap_or(0));
@@ -180,6 +184,7 @@ impl<'a> Fills<'a> {
         let gifts = partition.replicas.iter().enumerate().filter_map(|(position, &from)| {
             let load = loads.brokers.get(&from).filter(|load| load.replicas > receiver.share)?;
             self.open.binary_search(&from).ok()?;
+            self.receivers.binary_search_by_key(&from, |other| other.id).err()?;
             let is_leader = position == 0;
             Some(Gift {
                 racks_gained: self.survey.racks_gained(partition, from, receiver.id)?,

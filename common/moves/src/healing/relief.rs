@@ -150,7 +150,7 @@ impl<'a> Reliefs<'a> {
             let could_take =
                 |to: &&BrokerId| self.survey.racks_gained(partition, from, **to).is_some();
             let obstacle = match (open.iter().find(could_take), obstacle) {
-                (None, _) => Obstacle::NoOtherBrokerInRack(self.survey.rack(from).map(Into::into)),
+                (None, _) => Obstacle::NoReceiver(self.survey.rack(from).map(Into::into)),
                 (Some(_), Some(obstacle)) => obstacle,
                 (Some(_), None) => Obstacle::OthersFull(self.target),
             };

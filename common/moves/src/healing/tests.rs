@@ -130,7 +130,7 @@ fn a_replacement_gives_up_no_rack_and_redirects_no_reassignment() {
     site.broker(6).is_cordoned = true;
     site.kill(3);
     let obstacle = |round: Round| round.healing.proposals[0].progress.obstacles.concat();
-    assert!(obstacle(site.wait(30)).ends_with("start or add one in rack c"));
+    assert!(obstacle(site.wait(30)).ends_with("add a broker in rack c"));
     site.broker(6).is_cordoned = false;
     site.survey.partitions[0].adding = ids(&[3]);
     assert!(obstacle(site.round()).starts_with("another reassignment of t-0"));
@@ -194,4 +194,43 @@ fn other_disks_are_filled_to_the_limit_only_for_one_far_above_it() {
     site.use_disk(1, 95);
     site.round();
     assert_eq!(site.finish(), 3);
+}
+
+#[test]
+fn a_relief_does_not_wait_for_a_long_drain() {
+    let mut site = Site::healing("aaa", &[[&[1][..]; 40], [&[2][..]; 40]].concat());
+    site.use_disk(2, 82);
+    site.drain(1).unwrap();
+    assert_eq!(site.round().plans.moves[0].goal, Goal::Relieve(BrokerId(2)));
+}
+
+#[test]
+fn a_replacement_avoids_a_disk_that_would_need_a_relief_next() {
+    let mut site = Site::healing("aaaa", &[&[1, 4], &[3]]);
+    site.use_disk(2, 75);
+    site.kill(4);
+    assert_eq!(site.wait(30).plans.moves[0].to, BrokerId(3));
+}
+
+#[test]
+fn a_broker_of_an_unknown_rack_is_not_replaced_in_a_rack_that_is_in_use() {
+    let mut site = six_brokers();
+    for id in [3, 6] {
+        site.kill(id);
+        site.survey.brokers.remove(&BrokerId(id));
+    }
+    let round = site.wait(60);
+    assert!(round.plans.is_idle());
+    assert!(round.healing.proposals[0].progress.obstacles[0].contains("broker 3 is unknown"));
+}
+
+#[test]
+fn a_stalled_filling_gives_way_to_a_replacement() {
+    let mut site = Site::healing("aaa", &[&[1, 2], &[2, 1]]);
+    assert_eq!(site.wait(10).plans.moves.len(), 1);
+    for now_ms in [0, MINUTE_MS] {
+        site.stalls.observe(&site.survey, &site.plans.moves, now_ms);
+    }
+    site.kill(2);
+    assert_eq!(site.wait(30).reverted.len(), 1);
 }

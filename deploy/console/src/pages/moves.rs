@@ -32,7 +32,9 @@ pub(super) fn section(moves: Option<&Result<MoveReply, String>>) -> Markup {
     let columns = [words("Plan"), words("State"), words("Began"), words("Progress")];
     let body = html! {
         (ui::note(Tone::Neutral, &format!("Healing: {}.", summary(reply))))
-        @for detail in details(&reply.healing) { (ui::note(Tone::Warning, &text::sentence(&detail))) }
+        @for detail in details(&reply.healing) {
+            (ui::note(Tone::Warning, &text::sentence(&detail)))
+        }
         @for report in &running {
             @for obstacle in report.obstacles() {
                 @let words = format!("{} waits: {obstacle}", report.plan.goal);

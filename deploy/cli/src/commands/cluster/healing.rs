@@ -77,6 +77,7 @@ pub(super) fn to_json(report: &HealingReport) -> Value {
         "mode": report.mode,
         "paused_for_ms": report.pause_left_ms,
         "checked": check.is_some(),
+        "failure": report.failure,
         "suspension": check.map(|check| &check.suspension),
         "proposals": check.map(|check| Vec::from_iter(check.proposals.iter().map(proposal_json))),
         "notes": check.map(|check| &check.notes),
