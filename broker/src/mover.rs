@@ -179,7 +179,12 @@ impl Mover {
         log_moves(&survey, &round);
         log_plans(&stored, &round.plans);
         memory.timers = round.timers;
-        self.checks.record(basis, config, round.healing);
+        if round.reverted.is_empty() {
+            self.checks.record(basis, config, round.healing);
+        } else {
+            // This check has taken the reverted moves for somebody else's reassignments.
+            self.checks.forget();
+        }
         if !round.elections.is_empty() {
             let mut asked = PerPartition::new();
             for name in round.elections {

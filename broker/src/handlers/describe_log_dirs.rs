@@ -14,6 +14,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use ottla_common::tasks;
 use ottla_protocol::ErrorCode;
@@ -30,6 +31,10 @@ use ottla_storage::log::Log;
 
 use super::shared::authorization::{Operation, Resource};
 use super::shared::context::Context;
+
+/// How long the controller's request waits for logs that are being discarded. It would take their
+/// bytes for other files, and move further replicas off a full disk.
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) async fn handle(
     context: Context,
@@ -56,7 +61,9 @@ fn describe_all(context: &Context, request: &DescribeLogDirsRequest) -> Describe
     // In this order, a copy that replaces its log between the two calls is reported as still
     // moving. Otherwise the replica would seem to stay in its old directory.
     let futures = manager.futures();
-    let logs = manager.logs();
+    let is_for_broker = context.connection.peer_broker.get().is_some();
+    let logs =
+        if is_for_broker { manager.logs_between_discards(DISCARD_TIMEOUT) } else { manager.logs() };
     let results = manager.dirs().iter().map(|dir| {
         let is_here = |log: &&Arc<Log>| log.dir().path() == dir.path() && is_asked(log);
         let current = logs.iter().filter(is_here).map(|log| (log, describe_log(log)));
@@ -64,11 +71,11 @@ fn describe_all(context: &Context, request: &DescribeLogDirsRequest) -> Describe
             let of = manager.any_log(log.topic_partition());
             (log, describe_future(log, of.as_deref()))
         });
+        // Before the volume, so that bytes that are freed meanwhile do not count as used.
+        let spare = is_for_broker.then(|| manager.reclaimable_bytes(dir).to_be_bytes());
         let mut described = describe(dir, current.chain(futures));
-        if context.connection.peer_broker.get().is_some() {
-            let spare = tagged_field(SPARE_BYTES_TAG, &dir.reclaimable_bytes().to_be_bytes());
-            described.unknown_tagged_fields.push(spare);
-        }
+        let spare = spare.map(|bytes| tagged_field(SPARE_BYTES_TAG, &bytes));
+        described.unknown_tagged_fields.extend(spare);
         described
     });
     let effective = context.parts.dynamic.at(&context.image);

@@ -27,7 +27,8 @@ pub(super) struct Basis {
     brokers: Vec<(BrokerId, BrokerEpoch)>,
     /// Of the brokers' configs, which hold the settings and the cordons.
     config_versions: Vec<i32>,
-    operators_goals: Vec<Goal>,
+    /// Those of the running plans.
+    goals: Vec<Goal>,
     is_paused: bool,
     pub suspension: Option<String>,
 }
@@ -36,11 +37,11 @@ impl Basis {
     pub(super) fn of(image: &MetadataImage, wall_ms: i64) -> Self {
         let plans = plans_of(image);
         let staying = image.brokers.values().filter(|broker| !broker.shutting_down);
-        let goals = plans.running().map(|plan| plan.goal);
+
         Self {
             brokers: staying.map(|broker| (broker.id, broker.broker_epoch)).collect(),
             config_versions: image.broker_configs.values().map(|held| held.node_version).collect(),
-            operators_goals: goals.filter(|goal| !goal.is_healing()).collect(),
+            goals: plans.running().map(|plan| plan.goal).collect(),
             is_paused: plans.pause_left_ms(wall_ms).is_some(),
             suspension: suspension(image),
         }

@@ -109,7 +109,8 @@ impl Mover {
                 self.drain(&image, broker, bytes_per_second, &mut change).await?;
             }
             MoveRequest::Undrain { broker } => {
-                change.plans.cancel(Goal::Drain(broker), "the broker was undrained");
+                let reason = "the broker was undrained";
+                healing::overrule(&mut change.plans, Goal::Drain(broker), reason, wall_ms);
                 change.cordon = cordon_op(&image, broker, false)?;
             }
             MoveRequest::Balance { bytes_per_second } => {

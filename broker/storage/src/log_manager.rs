@@ -63,6 +63,8 @@ struct Logs {
 #[derive(Debug)]
 struct DeletedFolder {
     path: PathBuf,
+    /// The size of its log; 0 if an earlier run has left it.
+    bytes: u64,
     /// For readers that still use its files.
     delay_ms: i64,
     /// Wall time of the removal; set by the next housekeeping.
@@ -358,7 +360,12 @@ fn join(loaded: Vec<LoadedDir>) -> Result<(Logs, Vec<Arc<Log>>), StorageError> {
         logs.damaged.extend(dir.damaged);
         logs.stray.extend(dir.stray);
         let left = dir.deleted.into_iter();
-        logs.deleted.extend(left.map(|path| DeletedFolder { path, delay_ms: 0, due_ms: None }));
+        logs.deleted.extend(left.map(|path| DeletedFolder {
+            path,
+            bytes: 0,
+            delay_ms: 0,
+            due_ms: None,
+        }));
     }
     // Their moves continue, and a log is not compacted while it is being copied.
     for log in logs.future.keys().filter_map(|name| logs.online.get(name)) {

@@ -147,7 +147,9 @@ pub(crate) fn enqueue<'a>(
             let remainder = queue.of(goal_of(from));
             let missing = partition.adding.iter().map(|id| partition.missing_on(*id)).max();
             remainder.add(partition, missing.unwrap_or(0));
-            if is_foreign {
+            if partition.leader.is_none() {
+                remainder.obstacles.add(Obstacle::NoLeader, partition);
+            } else if is_foreign {
                 remainder.obstacles.add(Obstacle::Reassigning, partition);
             }
         }

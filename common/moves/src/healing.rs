@@ -6,6 +6,7 @@
 
 mod absences;
 mod fill;
+mod notes;
 mod relief;
 #[cfg(test)]
 mod tests;
@@ -23,7 +24,7 @@ use crate::limits::CANCELLATION_PAUSE_MS;
 use crate::load::Loads;
 use crate::queue::Queue;
 use crate::requests::{HealingCheck, Proposal};
-use crate::survey::{Availability, Disk, Survey};
+use crate::survey::{Availability, Survey};
 
 /// What healing depends on, besides the survey and the plans.
 #[derive(Clone, Debug, Default)]
@@ -47,11 +48,16 @@ pub struct Timers {
     fillable_since: BTreeMap<BrokerId, u64>,
 }
 
-/// Cancels a plan for an operator. Healing pauses, since it would make its plan again at once.
+/// Cancels a plan for an operator, so that healing does not make the same moves at once: it pauses
+/// after a plan of its own, and after a drain the broker's time starts again.
 pub fn overrule(plans: &mut MovePlans, goal: Goal, reason: &str, wall_ms: i64) {
-    let is_healing = goal.is_healing() && plans.running_for(goal).is_some();
+    if plans.running_for(goal).is_none() {
+        return;
+    }
     plans.cancel(goal, reason);
-    if is_healing {
+    if let Goal::Drain(id) = goal {
+        plans.absent_ms.remove(&id);
+    } else if goal.is_healing() {
         pause(plans, CANCELLATION_PAUSE_MS, wall_ms);
     }
 }
@@ -91,7 +97,8 @@ impl<'a> Healing<'a> {
         let is_off = input.config.mode == HealingMode::Off;
         let absences = if is_off { Absences::default() } else { Absences::of(survey) };
         let counted_until = absences.count(input, &mut plans.absent_ms);
-        let suspension = input.suspension.clone().or(absences.outage.clone()).filter(|_| !is_off);
+        let suspension = input.suspension.clone().or(absences.outage.clone());
+        let suspension = suspension.filter(|_| !is_off);
         let is_paused = plans.pause_left_ms(input.wall_ms).is_some();
         if !is_paused {
             plans.paused_until_ms = None;
@@ -154,25 +161,7 @@ impl<'a> Healing<'a> {
         self.goals.extend(relief::enqueue(self.survey, plans, loads, queue));
         self.enqueue_fills(plans, loads, queue);
         queue.put_reliefs_first();
-        for (id, broker) in &self.survey.brokers {
-            let is_full = |disk: &Disk| disk.room(0, self.survey.limits.ceiling()) < 0;
-            let is_tended = self.goals.contains(&Goal::Relieve(*id))
-                || plans.running_for(Goal::Drain(*id)).is_some();
-            self.check.notes.extend(match broker.availability {
-                Availability::Up if !is_tended && broker.disks.iter().any(is_full) => Some(format!(
-                    "a disk of broker {id} is above the limit until the logs of replicas that have \
-                     moved are deleted; their partitions have to be in sync for that"
-                )),
-                Availability::Up | Availability::Down => None,
-                Availability::Silent => Some(format!(
-                    "the disks of broker {id} are not checked: it does not answer the controller"
-                )),
-                Availability::DirectoryOffline => Some(format!(
-                    "broker {id} has a log directory that is offline, and only brokers that are \
-                     down are replaced; repair the directory, or drain the broker"
-                )),
-            });
-        }
+        self.check.notes.extend(notes::of_brokers(self.survey, plans));
     }
 
     fn enqueue_fills(&mut self, plans: &MovePlans, loads: &mut Loads<'a>, queue: &mut Queue<'a>) {
@@ -194,8 +183,12 @@ impl<'a> Healing<'a> {
         let mut receivers = fills.receivers.clone();
         receivers.sort_by_key(|receiver| left_ms(receiver.id));
         for receiver in receivers {
-            let (id, choice) = (receiver.id, fills.choose(receiver, loads, queue));
+            let id = receiver.id;
             let is_running = plans.running_for(Goal::Fill(id)).is_some();
+            if !is_running && queue.of(Goal::Relieve(id)).work.partitions > 0 {
+                continue;
+            }
+            let choice = fills.choose(receiver, loads, queue);
             if !is_running && choice.moves.is_empty() {
                 notes.push(format!("{receiver}, but {}", choice.why_none(loads)));
                 continue;

@@ -102,8 +102,8 @@ impl<'a> Obstacles<'a> {
                          a broker"
                     ),
                     Some(rack) => format!(
-                        "no other broker can take {names} and keep the racks apart; {remedy}, or \
-                         add a broker in rack {rack}"
+                        "no running broker without a cordon can take {names} and keep the racks \
+                         apart; {remedy}, or add a broker in rack {rack}"
                     ),
                 }
             }
@@ -135,7 +135,8 @@ impl<'a> Obstacles<'a> {
                 format!("another reassignment of {names} has to end or be cancelled first")
             }
             Obstacle::Stalled(id) => format!(
-                "broker {id} has copied nothing of {names} for over {}; see its log",
+                "broker {id} has copied nothing of {names} for over {}; see its log, and \
+                 \"ottla why cluster\"",
                 duration_text(STALL_MS)
             ),
         }

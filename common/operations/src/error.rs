@@ -25,8 +25,8 @@ pub enum OperationError {
     #[error("{0}")]
     MoveRefused(String),
     #[error(
-        "the controller cannot drain or balance brokers: it is of an earlier version, or not \
-         Ottla; finish the upgrade, or use \"ottla topics reassign\""
+        "the controller cannot drain, balance or heal brokers: it is of an earlier version, or not \
+         Ottla; finish the upgrade, or move replicas with \"ottla topics reassign\""
     )]
     NoMover,
     #[error("{} partitions are being reassigned: {}; wait for them", .0.len(), first_names(.0))]

@@ -49,7 +49,7 @@ impl FaultHook for Disk {
         }
     }
 
-    fn volume_bytes(&self) -> Option<(u64, u64)> {
+    fn volume_bytes(&self, _dir: &Path) -> Option<(u64, u64)> {
         Some((1 << 40, if self.is_full.load(Ordering::Relaxed) { 10 } else { 1 << 39 }))
     }
 }

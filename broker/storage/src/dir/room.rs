@@ -42,9 +42,9 @@ impl LogDir {
         }
     }
 
-    /// The used bytes that become free before the disk fills: spare replicas, and removed files.
-    pub fn reclaimable_bytes(&self) -> u64 {
-        self.trash().spare_bytes() + self.file_system().background().removed_bytes()
+    /// Whether new logs should rather go to another directory.
+    pub(crate) fn is_filling(&self) -> bool {
+        self.volume_bytes().is_some_and(|(total, free)| free < total / SPARE_SHARE)
     }
 
     pub(crate) fn free_spare_replicas(&self) {

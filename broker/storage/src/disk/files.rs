@@ -90,7 +90,7 @@ pub trait FaultHook: Send + Sync + fmt::Debug {
     /// A file of `length` bytes was synced.
     fn synced(&self, _path: &Path, _length: u64) {}
     /// Total and usable bytes of a simulated volume.
-    fn volume_bytes(&self) -> Option<(u64, u64)> {
+    fn volume_bytes(&self, _dir: &Path) -> Option<(u64, u64)> {
         None
     }
 }
@@ -384,7 +384,7 @@ impl FileSystem {
 
     /// Total and usable bytes of the volume of a folder.
     pub fn volume_bytes(&self, path: &Path) -> io::Result<(u64, u64)> {
-        if let Some(simulated) = self.hook.as_ref().and_then(|hook| hook.volume_bytes()) {
+        if let Some(simulated) = self.hook.as_ref().and_then(|hook| hook.volume_bytes(path)) {
             return Ok(simulated);
         }
         let volume = rustix::fs::statvfs(path)?;

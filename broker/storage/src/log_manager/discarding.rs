@@ -141,11 +141,31 @@ impl LogManager {
             if !folder.is_in_trash {
                 let has_readers = *reason != Reason::UnfinishedCopy;
                 let delay_ms = if has_readers { log.config().file_delete_delay_ms } else { 0 };
-                let path = folder.path;
-                self.logs.write().deleted.push(DeletedFolder { path, delay_ms, due_ms: None });
+                let (path, bytes) = (folder.path, log.size_bytes());
+                self.logs.write().deleted.push(DeletedFolder {
+                    path,
+                    bytes,
+                    delay_ms,
+                    due_ms: None,
+                });
             }
         }
         Ok(())
+    }
+
+    /// The used bytes of a directory that become free before its disk fills: spare replicas,
+    /// deleted logs that wait for their readers, and removed files.
+    pub fn reclaimable_bytes(&self, dir: &LogDir) -> u64 {
+        let is_here = |folder: &&DeletedFolder| folder.path.parent() == Some(dir.path());
+        let deleted: u64 =
+            self.logs.read().deleted.iter().filter(is_here).map(|folder| folder.bytes).sum();
+        deleted + dir.trash().spare_bytes() + dir.file_system().background().removed_bytes()
+    }
+
+    /// [`Self::logs`] after a discard in progress, whose logs are neither listed nor reclaimable.
+    pub fn logs_between_discards(&self, timeout: std::time::Duration) -> Vec<Arc<Log>> {
+        let _changing = self.changing.try_lock_for(timeout);
+        self.logs()
     }
 
     /// Sets `log.trash.retention.ms`.

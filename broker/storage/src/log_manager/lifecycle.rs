@@ -168,7 +168,7 @@ impl LogManager {
 
     /// The directory for a new log: the one that has its folder. Else, of those that are not
     /// cordoned, the one that was chosen for it, or else the one with the fewest logs among those
-    /// that are not stalled or full.
+    /// that are not stalled, full or filling.
     fn choose_dir(&self, topic_partition: &TopicPartition) -> Result<Arc<LogDir>, StorageError> {
         let name = topic_partition.to_string();
         let logs = self.logs.read();
@@ -181,7 +181,10 @@ impl LogManager {
             let is_there = self.config.file_system.exists(&dir.path().join(&name));
             let count = logs.online.count_in(dir);
             let is_other = preferred.is_none_or(|preferred| preferred != dir.path());
-            (!is_there, dir.is_cordoned(), is_other, dir.health().condition().is_failing(), count)
+            let is_failing = dir.health().condition().is_failing();
+            // Otherwise a disk that healing has relieved would get all new logs.
+            let is_filling = !is_failing && dir.is_filling();
+            (!is_there, dir.is_cordoned(), is_other, is_failing, is_filling, count)
         });
         best.cloned().ok_or(StorageError::NoDirectory { what: name })
     }

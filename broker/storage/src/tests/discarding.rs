@@ -286,7 +286,7 @@ impl FaultHook for SizedVolume {
         Verdict::Proceed
     }
 
-    fn volume_bytes(&self) -> Option<(u64, u64)> {
+    fn volume_bytes(&self, _dir: &Path) -> Option<(u64, u64)> {
         Some((self.0, self.1))
     }
 }
@@ -307,6 +307,45 @@ fn only_spare_replicas_leave_a_filling_disk_and_only_if_that_helps() {
         spare.dir().free_spare_replicas();
         assert_eq!(spare.dir().trash().spare_bytes() > 0, stays, "{free} of {total}");
         assert!(manager.has_trashed(ID));
+    }
+}
+
+#[test]
+fn a_replica_that_has_moved_is_reclaimable_with_and_without_the_trash() {
+    for retention_ms in [DEFAULT_RETENTION_MS, 0] {
+        let dir = folder();
+        let manager = open(dir.path());
+        manager.set_trash_retention_ms(retention_ms);
+        let log = filled(&manager, 0, ID);
+        let bytes = log.size_bytes();
+        let moved = Reason::ReplicaRemoved { broker_id: BrokerId(1), holders: vec![BrokerId(2)] };
+        manager.discard(std::slice::from_ref(log.topic_partition()), &moved).unwrap();
+        assert_eq!(manager.reclaimable_bytes(log.dir()), bytes, "{retention_ms}");
+    }
+}
+
+#[derive(Debug)]
+struct FirstIsFilling;
+
+impl FaultHook for FirstIsFilling {
+    fn before(&self, _: FileOperation, _: &Path, _: usize) -> Verdict {
+        Verdict::Proceed
+    }
+
+    fn volume_bytes(&self, dir: &Path) -> Option<(u64, u64)> {
+        Some((10 << 30, if dir.ends_with("first") { 2 << 30 } else { 9 << 30 }))
+    }
+}
+
+#[test]
+fn new_logs_avoid_a_filling_disk() {
+    let dir = folder();
+    let dirs = ["first", "second"].map(|name| dir.path().join(name));
+    let config = LogManagerConfig::new(dirs.to_vec(), BrokerId(1));
+    let file_system = FileSystem::with_hook(Arc::new(FirstIsFilling));
+    let manager = LogManager::open(LogManagerConfig { file_system, ..config }, NOW_MS).unwrap();
+    for partition in 0..2 {
+        assert!(create(&manager, partition, ID).dir().path().ends_with("second"));
     }
 }
 

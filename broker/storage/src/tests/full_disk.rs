@@ -54,7 +54,7 @@ impl FaultHook for SmallDisk {
         }
     }
 
-    fn volume_bytes(&self) -> Option<(u64, u64)> {
+    fn volume_bytes(&self, _dir: &Path) -> Option<(u64, u64)> {
         Some((CAPACITY, self.free()))
     }
 }

@@ -435,7 +435,7 @@ fn a_disk_that_fills_up_gets_the_space_of_the_journal_back() {
         fn before(&self, _: FileOperation, _: &Path, _: usize) -> Verdict {
             Verdict::Proceed
         }
-        fn volume_bytes(&self) -> Option<(u64, u64)> {
+        fn volume_bytes(&self, _dir: &Path) -> Option<(u64, u64)> {
             Some((1 << 30, *self.0.lock()))
         }
     }

@@ -11,7 +11,8 @@ use crate::survey::{Availability, Survey};
 pub(super) struct Absences {
     /// The brokers that are down and have replicas.
     pub brokers: BTreeSet<BrokerId>,
-    /// Set if so many are down that they probably share a cause, and will return together.
+    /// Set if so many are down that they probably share a cause and will return together, or if the
+    /// racks do not show that.
     pub outage: Option<String>,
 }
 
@@ -28,14 +29,15 @@ impl Absences {
         let (down, all) = (brokers.len(), survey.members.len());
         let outage = if down * 3 > all {
             Some(format!(
-                "over a third of the brokers are down ({down} of {all}); start them, or drain \
-                 those that are lost"
+                "over a third of the brokers are down ({down} of {all}); start them, or if they \
+                 are lost, add brokers or drain them"
             ))
         } else if !racks.is_empty() && racks.len() * 3 >= is_rack_down.len() {
             let racks = racks.join(" and rack ");
             Some(format!("no broker of rack {racks} is running; start one, or add one there"))
         } else {
-            None
+            lacking_rack(survey)
+                .map(|id| format!("broker {id} has no broker.rack, and others have"))
         };
         Self { brokers, outage }
     }
@@ -70,4 +72,12 @@ impl Absences {
         };
         self.brokers.iter().map(count).collect()
     }
+}
+
+/// A broker that takes replicas and could be in any of the others' racks.
+fn lacking_rack(survey: &Survey) -> Option<BrokerId> {
+    let mut members = survey.members.iter().copied();
+    let has_racks = members.clone().any(|id| survey.rack(id).is_some());
+    members
+        .find(|id| has_racks && survey.rack(*id).is_none() && survey.broker(*id).takes_replicas())
 }

@@ -234,3 +234,22 @@ fn a_stalled_filling_gives_way_to_a_replacement() {
     site.kill(2);
     assert_eq!(site.wait(30).reverted.len(), 1);
 }
+
+#[test]
+fn a_broker_whose_rack_was_forgotten_is_not_a_new_rack() {
+    let mut site = Site::healing("abca", &[&[1, 2, 3]]);
+    site.broker(4).rack = None;
+    site.kill(3);
+    assert!(site.wait(60).healing.suspension.unwrap().starts_with("broker 4 has no broker.rack"));
+    assert!(site.plans.is_idle());
+}
+
+#[test]
+fn a_cancelled_drain_does_not_continue_as_a_replacement() {
+    let mut site = six_brokers();
+    site.kill(3);
+    site.drain(3).unwrap();
+    site.wait(60);
+    overrule(&mut site.plans, Goal::Drain(BrokerId(3)), "", 0);
+    assert!(site.round().healing.notes[0].ends_with("due for replacement in 30 min"));
+}

@@ -11,7 +11,8 @@ const SET: &str = "configs set broker default";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dead_broker_is_replaced_once_healing_is_on_and_not_paused() {
-    let mut site = Site::new(3, &[("orders", &[1, 3])]).await;
+    // Each broker is a rack, and the absence of one of three racks would suspend healing.
+    let mut site = Site::new(4, &[("orders", &[1, 3])]).await;
     site.until_printed("cluster status", "healing: plan only, nothing to do").await;
     site.stop(3).await;
     site.until_printed("why topic orders", "Broker 3 is down, and is due for replacement").await;
@@ -27,10 +28,13 @@ async fn a_dead_broker_is_replaced_once_healing_is_on_and_not_paused() {
         site.until_printed("cluster status", "healing: on, paused for another").await;
         site.must("cluster resume").await;
     }
-    assert!(site.run("cluster pause --for 8d").await.stderr.contains("at most 7 days"));
+    for (time, refusal) in [("8d", "at most 7 days"), ("3600", "with a unit")] {
+        assert!(site.run(&format!("cluster pause --for {time}")).await.stderr.contains(refusal));
+    }
     site.must(&format!("{SET} cluster.moves.bytes.per.second=50000000")).await;
     site.until_replicas("orders", &[1, 2]).await;
     site.until_printed("cluster moves", "replacement of broker 3: complete").await;
+    site.until_printed("cluster status", "ottla cluster remove 3").await;
     site.brokers.stop().await;
 }
 
@@ -49,5 +53,6 @@ async fn a_new_broker_is_filled_and_relieved_when_its_disk_fills() {
     disks[0].0.store(100 * MB, Ordering::Relaxed);
     site.until_printed("cluster moves", "disk relief of broker 2: complete, 3.0 MB").await;
     site.until_printed("cluster status", "broker 2 has 0 of its share of 1 replica, but").await;
+    site.until_printed("why cluster", "on broker 2 is 90 % full").await;
     site.brokers.stop().await;
 }

@@ -30,7 +30,7 @@ impl FaultHook for SmallDisk {
         Verdict::Proceed
     }
 
-    fn volume_bytes(&self) -> Option<(u64, u64)> {
+    fn volume_bytes(&self, _dir: &Path) -> Option<(u64, u64)> {
         Some((1000 * MB, self.0.load(Ordering::Relaxed)))
     }
 }

@@ -3,6 +3,7 @@
 
 use ottla_common::healing::HealingMode;
 use ottla_common::quantities::size_text;
+use ottla_common::types::BrokerId;
 
 use super::FACTS_MAX;
 use crate::healing::{self, TURN_ON};
@@ -37,6 +38,24 @@ pub(super) fn unhealed(evidence: &Evidence) -> Option<Finding> {
         (capital(&format!("{goal} is due, but healing only plans.")), next_step, TURN_ON)
     };
     Some(Finding::of(Cause::Moves, sentence).advise(next_step, command(words, &[])))
+}
+
+/// How else the partitions of these brokers regain their replicas.
+pub(super) fn instead_of_starting(evidence: &Evidence, down: &[i32]) -> &'static str {
+    let is_moving = |id: &i32| {
+        let mut moving = evidence.moves.plans.iter().filter(|report| report.moving > 0);
+        moving.any(|report| {
+            report.plan.is_running() && report.plan.goal.emptied_broker() == Some(BrokerId(*id))
+        })
+    };
+    let healing = &evidence.moves.healing;
+    if down.iter().all(is_moving) {
+        "wait until the replicas have moved"
+    } else if healing.mode == HealingMode::On && healing.pause_left_ms.is_some() {
+        "end the pause of healing with \"ottla cluster resume\""
+    } else {
+        "move the replicas elsewhere"
+    }
 }
 
 /// A leftover throttle matters once a running replica has to catch up.

@@ -165,7 +165,8 @@ pub(super) fn degraded(evidence: &Evidence) -> Option<Finding> {
             are_down(&down),
             names(&hit)
         ));
-        let next_step = format!("Start {} again, or move the replicas elsewhere.", brokers(&down));
+        let alternative = super::moves::instead_of_starting(evidence, &down);
+        let next_step = format!("Start {} again, or {alternative}.", brokers(&down));
         return Some(
             describe(evidence, Cause::Unavailable, &hit, sentence).advise(&next_step, status),
         );

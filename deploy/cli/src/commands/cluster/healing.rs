@@ -14,10 +14,11 @@ use crate::output::{Output, printable};
 
 /// Parses `--for`.
 pub(super) fn pause_ms(text: &str) -> Result<u64, String> {
-    match units::duration_ms(text)? {
-        ..1000 => Err("expected at least a second, with a unit: 30m, 2h".to_owned()),
-        for_ms => Ok(for_ms),
+    let for_ms = units::duration_ms(text)?;
+    if for_ms < 1000 || !text.contains(char::is_alphabetic) {
+        return Err("expected at least a second, with a unit: 30min, 2h".to_owned());
     }
+    Ok(for_ms)
 }
 
 pub(super) async fn pause(output: Output, admin: &Admin, for_ms: u64) -> anyhow::Result<()> {

@@ -57,9 +57,7 @@ pub(crate) async fn run(
     ask(admin, MoveRequest::Cancel { goal: None }).await?;
     let after = until_reverted(admin).await?;
     print(output, &after, &|report| running.clone().any(|plan| plan.goal == report.plan.goal))?;
-    if running.clone().any(|plan| plan.goal.is_healing()) {
-        healing::print(output, &after)?;
-    }
+    healing::print(output, &after)?;
     for plan in running.filter(|plan| plan.has_cordon) {
         if let Goal::Drain(id) = plan.goal {
             output.done(format_args!(
