@@ -183,7 +183,7 @@ impl Mover {
             self.checks.record(basis, config, round.healing);
         } else {
             // This check has taken the reverted moves for somebody else's reassignments.
-            self.checks.forget();
+            self.checks.make_due();
         }
         if !round.elections.is_empty() {
             let mut asked = PerPartition::new();

@@ -36,6 +36,9 @@ use super::shared::context::Context;
 /// bytes for other files, and move further replicas off a full disk.
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// How long it waits for an earlier request, which may hang on a disk.
+const TURN_TIMEOUT: Duration = Duration::from_secs(3);
+
 pub(crate) async fn handle(
     context: Context,
     request: DescribeLogDirsRequest,
@@ -46,8 +49,16 @@ pub(crate) async fn handle(
             ..DescribeLogDirsResponse::default()
         };
     }
-    let _one_at_a_time = context.parts.measuring_disks.lock().await;
-    tasks::block_in_place(|| describe_all(&context, &request))
+    if context.connection.peer_broker.get().is_none() {
+        return tasks::block_in_place(|| describe_all(&context, &request));
+    }
+    match tokio::time::timeout(TURN_TIMEOUT, context.parts.measuring_disks.lock()).await {
+        Ok(_turn) => tasks::block_in_place(|| describe_all(&context, &request)),
+        Err(_) => DescribeLogDirsResponse {
+            error_code: ErrorCode::RequestTimedOut.code(),
+            ..DescribeLogDirsResponse::default()
+        },
+    }
 }
 
 /// Waits for the disks.

@@ -83,6 +83,11 @@ impl Checks {
         Some(next_at.saturating_duration_since(Instant::now())).filter(|left| !left.is_zero())
     }
 
+    pub(super) fn make_due(&self) {
+        self.last
+            .send_modify(|last| last.iter_mut().for_each(|last| last.next_at = Instant::now()));
+    }
+
     pub(super) fn forget(&self) {
         self.last.send_replace(None);
     }

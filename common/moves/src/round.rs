@@ -74,6 +74,9 @@ pub fn decide(
     healing.enqueue(plans, balance, &mut planned, &mut queue);
     healing.begin(&mut decision.round.plans, &mut queue, &loads);
     queue.ready.retain(|ready| decision.round.plans.running_for(ready.goal).is_some());
+    if decision.round.plans.running_for(Goal::Balance).is_none() {
+        queue.reorders.clear();
+    }
     decision.start_moves(without_healing.as_ref().unwrap_or(&queue));
     let goals: Vec<Goal> = decision.round.plans.running().map(|plan| plan.goal).collect();
     for goal in goals {
@@ -121,7 +124,8 @@ impl<'a> Decision<'a> {
             let had_cordon = plans.running_for(Goal::Drain(id)).is_some_and(|plan| plan.has_cordon);
             if had_cordon && self.survey.brokers.get(&id).is_some_and(|broker| !broker.is_cordoned)
             {
-                plans.cancel(Goal::Drain(id), "the broker accepts new replicas again");
+                let reason = "the broker accepts new replicas again";
+                healing::overrule(plans, Goal::Drain(id), reason, wall_ms);
             }
         }
     }
@@ -138,6 +142,8 @@ impl<'a> Decision<'a> {
             let Some(partition) = self.survey.partition(moved.partition) else { continue };
             let is_up = self.survey.broker(moved.to).availability == Availability::Up;
             let is_stalled = self.is_stalled(&moved);
+            // No filling or relief takes such a partition again.
+            let is_lost = |id: &BrokerId| emptied.contains(id) && !partition.complete.contains(id);
             let reason = if !is_dispensable(partition, moved.to) {
                 None
             } else if self.round.plans.running_for(moved.goal).is_none() {
@@ -147,8 +153,8 @@ impl<'a> Decision<'a> {
             } else if !is_up && self.stalls.idle_ms(&moved) >= STALL_MS {
                 Some("the new broker is not available")
             } else if is_stalled
-                && moved.goal.emptied_broker().is_none()
-                && moved.replicas_before().iter().any(|id| emptied.contains(id))
+                && matches!(moved.goal, Goal::Fill(_) | Goal::Relieve(_))
+                && moved.replicas_before().iter().any(is_lost)
             {
                 Some("it is stalled, and holds up a drain or a replacement")
             } else {

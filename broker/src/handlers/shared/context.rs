@@ -83,8 +83,8 @@ pub struct Parts {
     pub schemas: Arc<Schemas>,
     pub mirrors: Arc<Mirrors>,
     pub(crate) mover: Arc<Mover>,
-    /// Held during DescribeLogDirs, so that a disk that hangs takes one thread however often the
-    /// controller asks.
+    /// Held during a broker's DescribeLogDirs, so that a disk that hangs takes one thread however
+    /// often the controller asks.
     pub(crate) measuring_disks: tokio::sync::Mutex<()>,
     pub(crate) tiering: Arc<Tiering>,
     pub logins: Arc<Logins>,

@@ -156,6 +156,10 @@ impl LogManager {
     /// The used bytes of a directory that become free before its disk fills: spare replicas,
     /// deleted logs that wait for their readers, and removed files.
     pub fn reclaimable_bytes(&self, dir: &LogDir) -> u64 {
+        // A thread that waits for the disk may hold the lock of the trash.
+        if !dir.is_responsive() {
+            return 0;
+        }
         let is_here = |folder: &&DeletedFolder| folder.path.parent() == Some(dir.path());
         let deleted: u64 =
             self.logs.read().deleted.iter().filter(is_here).map(|folder| folder.bytes).sum();
