@@ -2,6 +2,8 @@
 //! on the replicas.
 
 #[allow(clippy::indexing_slicing, reason = "its indexes are its own numbers, not input")]
+mod exchanges;
+#[allow(clippy::indexing_slicing, reason = "its indexes are its own numbers, not input")]
 mod layout;
 #[allow(clippy::indexing_slicing, reason = "its indexes are its own numbers, not input")]
 pub mod planner;
@@ -70,6 +72,7 @@ pub fn plan(survey: &Survey, plans: &MovePlans) -> Result<Balance, String> {
     };
     let full = Vec::from_iter(targets.iter().filter(stays_full).map(|target| BrokerId(target.id)));
     balance.summary.lack_of_room = (!full.is_empty()).then(|| loads.figures(&full));
+    balance.summary.leaves_uneven_bytes = planned.leaves_uneven_bytes;
     let mut queue = Queue::default();
     enqueue(survey, &balance.partitions, &mut loads.clone(), &mut queue);
     queue.of(Goal::Balance).obstacles.check(&loads).map(|()| balance)

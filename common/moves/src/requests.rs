@@ -146,6 +146,9 @@ pub struct BalanceSummary {
     pub leader_changes: usize,
     /// The figures of the disks that keep brokers from getting their share.
     pub lack_of_room: Option<String>,
+    /// Whether another plan could even out the bytes further.
+    #[serde(default)]
+    pub leaves_uneven_bytes: bool,
 }
 
 impl BalanceSummary {

@@ -65,6 +65,10 @@ pub(super) struct Layout {
     pub bytes: Vec<i64>,
     /// How many replicas are on a broker that did not have them before.
     pub copies: i64,
+    /// By entry: whether it has such a replica.
+    pub is_moved: Vec<bool>,
+    /// By entry: its preferred leader. Searching this is faster than reading the entries.
+    pub leader_of: Vec<usize>,
     /// The entries with a replica on each broker, in no order.
     pub held: Vec<Vec<usize>>,
     /// By target: the room on each of its disks before the plan.
@@ -86,6 +90,8 @@ impl Layout {
             rooms,
             received: vec![0; brokers],
             largest_received: vec![0; brokers],
+            is_moved: vec![false; entries.len()],
+            leader_of: vec![0; entries.len()],
             entries,
             replicas: Tally::new(brokers, topics),
             leaders: Tally::new(brokers, topics),
@@ -119,16 +125,24 @@ impl Layout {
             && (!self.shares_rack(replicas, from, to) || self.shares_rack(replicas, from, from))
     }
 
-    /// Whether a target has room for a replica. Each of its disks but one may keep a rest that is
-    /// too small for a replica.
+    /// Whether a target has room for a replica, or has it before the plan.
     pub(super) fn fits(&self, index: usize, to: usize) -> bool {
         let entry = &self.entries[index];
-        let bytes = entry.bytes + REPLICA_OVERHEAD_BYTES;
+        self.has_room_for(to, entry.bytes) || entry.before.contains(&to)
+    }
+
+    /// Whether an empty replica fits.
+    pub(super) fn has_room(&self, to: usize) -> bool {
+        self.has_room_for(to, 0)
+    }
+
+    /// Each of a target's disks but one may keep a rest that is too small for a replica.
+    fn has_room_for(&self, to: usize, bytes: i64) -> bool {
+        let bytes = bytes + REPLICA_OVERHEAD_BYTES;
         let largest = self.largest_received[to].max(bytes);
         let usable = self.rooms[to].iter().filter(|room| **room >= largest);
         let certain = usable.map(|room| room - largest).reduce(|sum, room| sum + room);
-        entry.before.contains(&to)
-            || certain.is_some_and(|room| self.received[to] + bytes - largest <= room)
+        certain.is_some_and(|room| self.received[to] + bytes - largest <= room)
     }
 
     /// The replicas after a move. The new one takes the place of the old one in the order.
@@ -142,9 +156,13 @@ impl Layout {
     }
 
     pub(super) fn set(&mut self, index: usize, replicas: Vec<usize>) {
+        if self.entries[index].replicas == replicas {
+            return;
+        }
         self.count(index, -1);
         let old = std::mem::replace(&mut self.entries[index].replicas, replicas);
-        let new = &self.entries[index].replicas;
+        let Entry { before, replicas: new, .. } = &self.entries[index];
+        self.is_moved[index] = new.iter().any(|broker| !before.contains(broker));
         for &broker in old.iter().filter(|broker| !new.contains(broker)) {
             if let Some(at) = self.held[broker].iter().position(|&held| held == index) {
                 self.held[broker].swap_remove(at);
@@ -175,6 +193,7 @@ impl Layout {
             }
         }
         if let Some((&leader, followers)) = replicas.split_first() {
+            self.leader_of[index] = leader;
             self.leaders.add(topic, leader, amount);
             for &follower in followers {
                 self.leaders.movable[leader][follower] += amount;

@@ -16,12 +16,14 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::exchanges::{EXAMINED_MAX, even_out_bytes, has_further_exchange};
 use super::layout::{Entry, Layout, Tally};
 
 /// How many replicas are compared for one move. It keeps large clusters from taking minutes.
 const SAMPLE_SIZE: usize = 256;
-/// Brokers whose bytes differ by less than this are even, however small the cluster is.
-const BYTES_GAP_MIN: i64 = 1 << 20;
+/// The same in a cluster with more than [`MANY_PARTITIONS`], where a single choice matters less.
+const SMALL_SAMPLE_SIZE: usize = 32;
+const MANY_PARTITIONS: usize = 20_000;
 
 /// A broker that may have replicas.
 #[derive(Clone, Debug)]
@@ -46,6 +48,8 @@ pub struct Balanced {
     pub replicas: Vec<Vec<i32>>,
     /// The targets that would have got more replicas if they had room.
     pub full: BTreeSet<i32>,
+    /// Whether step 3 has ended at one of its limits, with exchanges left for another plan.
+    pub leaves_uneven_bytes: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -62,7 +66,7 @@ pub struct SizedPartition {
 /// there are targets.
 pub fn balanced(targets: &[Target], partitions: &[SizedPartition]) -> Balanced {
     let (ids, mut layout) = layout_of(targets, partitions);
-    let has_new_broker = layout.held[..layout.targets].iter().any(Vec::is_empty);
+    let has_empty_broker = layout.held[..layout.targets].iter().any(Vec::is_empty);
     let mut full = BTreeSet::new();
     for index in 0..partitions.len() {
         resettle(&mut layout, index, &mut full);
@@ -70,8 +74,10 @@ pub fn balanced(targets: &[Target], partitions: &[SizedPartition]) -> Balanced {
     let closed = even_out(&mut layout, |layout| &layout.replicas, pass_replica);
     full.extend(closed.into_iter().map(|(_, to)| to));
     let needed = layout.copies;
-    for copies_max in [needed, if has_new_broker { needed + needed / 10 } else { i64::MAX }] {
-        while exchange_round(&mut layout, copies_max) {}
+    // A broker that gets nothing would count as new in every plan.
+    let has_joined = has_empty_broker && needed > 0;
+    for copies_max in [needed, if has_joined { needed + needed / 10 } else { i64::MAX }] {
+        even_out_bytes(&mut layout, copies_max, EXAMINED_MAX);
     }
     for index in 0..partitions.len() {
         layout.set(index, in_old_order(&layout.entries[index]));
@@ -79,7 +85,8 @@ pub fn balanced(targets: &[Target], partitions: &[SizedPartition]) -> Balanced {
     even_out(&mut layout, |layout| &layout.leaders, pass_leadership);
     let ids_of = |entry: &Entry| entry.replicas.iter().map(|&broker| ids[broker]).collect();
     let full = full.into_iter().map(|broker| ids[broker]).collect();
-    Balanced { replicas: layout.entries.iter().map(ids_of).collect(), full }
+    let replicas = layout.entries.iter().map(ids_of).collect();
+    Balanced { replicas, full, leaves_uneven_bytes: has_further_exchange(layout) }
 }
 
 /// Numbers the brokers, the targets first. Returns their IDs in that order.
@@ -209,20 +216,24 @@ fn shortest_chain(
 
 /// Some of the entries on a broker that meet a condition; other ones at each call.
 fn sample(layout: &mut Layout, broker: usize, fits: &dyn Fn(&Layout, usize) -> bool) -> Vec<usize> {
+    let size = if layout.entries.len() > MANY_PARTITIONS { SMALL_SAMPLE_SIZE } else { SAMPLE_SIZE };
     let held = &mut layout.held[broker];
-    if held.len() > SAMPLE_SIZE {
-        held.rotate_left(SAMPLE_SIZE);
+    if held.len() > size {
+        held.rotate_left(size);
     }
     let held = layout.held[broker].iter().copied();
-    held.filter(|&index| fits(layout, index)).take(SAMPLE_SIZE).collect()
+    held.filter(|&index| fits(layout, index)).take(size).collect()
 }
 
 /// Moves the replica that costs least, evens out its topic most, and has the best size.
 fn pass_replica(layout: &mut Layout, from: usize, to: usize) -> Option<Change> {
     let counts = &layout.replicas.by_broker;
     let ideal_bytes = (layout.bytes[from] - layout.bytes[to]) / (counts[from] - counts[to]).max(1);
+    let has_room = layout.has_room(to);
     let movable = sample(layout, from, &|layout, index| {
-        layout.can_move(index, from, to) && layout.fits(index, to)
+        (has_room || layout.is_moved[index])
+            && layout.can_move(index, from, to)
+            && layout.fits(index, to)
     });
     let best = movable.into_iter().min_by_key(|&index| {
         let entry = &layout.entries[index];
@@ -236,8 +247,7 @@ fn pass_replica(layout: &mut Layout, from: usize, to: usize) -> Option<Change> {
 /// out the leaders of a topic most.
 fn pass_leadership(layout: &mut Layout, from: usize, to: usize) -> Option<Change> {
     let led = sample(layout, from, &|layout, index| {
-        let replicas = &layout.entries[index].replicas;
-        replicas[0] == from && replicas.contains(&to)
+        layout.leader_of[index] == from && layout.entries[index].replicas.contains(&to)
     });
     let best = led.into_iter().max_by_key(|&index| {
         let Entry { topic, before, replicas, .. } = &layout.entries[index];
@@ -254,84 +264,6 @@ fn in_old_order(entry: &Entry) -> Vec<usize> {
     let mut new = entry.replicas.iter().filter(|broker| !entry.before.contains(broker));
     let place = |old| if entry.replicas.contains(old) { Some(old) } else { new.next() };
     entry.before.iter().filter_map(place).copied().collect()
-}
-
-/// One round of step 3, in which each broker takes part once. Returns whether it changed anything.
-fn exchange_round(layout: &mut Layout, copies_max: i64) -> bool {
-    let mut brokers: Vec<usize> = (0..layout.targets).collect();
-    brokers.sort_by_key(|&broker| layout.bytes[broker]);
-    let mean = layout.bytes.iter().sum::<i64>() / (layout.targets as i64).max(1);
-    let mut has_changed = false;
-    while let Some(full) = brokers.pop() {
-        let cost_max = copies_max - layout.copies;
-        // A gap of one replica is as even as counts that differ by one, and worth no more copying.
-        let largest = layout.held[full].iter().map(|&index| layout.entries[index].bytes).max();
-        let largest = largest.filter(|_| cost_max > 0).unwrap_or(0);
-        let tolerated = (largest + mean / 10).max(BYTES_GAP_MIN);
-        let partner = brokers.iter().position(|&light| {
-            layout.bytes[full] - layout.bytes[light] > tolerated
-                && exchange(layout, full, light, cost_max)
-        });
-        has_changed |= partner.map(|at| brokers.remove(at)).is_some();
-    }
-    has_changed
-}
-
-/// A replica that can be part of an exchange. Without an entry, it stands for giving nothing back.
-#[derive(Clone, Copy, Default)]
-struct Offer {
-    cost: i64,
-    bytes: i64,
-    entry: Option<usize>,
-}
-
-fn offers(layout: &Layout, from: usize, to: usize) -> Vec<Offer> {
-    let movable = layout.held[from]
-        .iter()
-        .filter(|&&index| layout.can_move(index, from, to) && layout.fits(index, to));
-    let offer = |&index: &usize| {
-        let entry = &layout.entries[index];
-        Offer { cost: entry.cost(from, to), bytes: entry.bytes, entry: Some(index) }
-    };
-    movable.map(offer).collect()
-}
-
-/// Makes the exchange that narrows the gap between two brokers most, if one is worth its copying.
-fn exchange(layout: &mut Layout, full: usize, light: usize, cost_max: i64) -> bool {
-    let gap = layout.bytes[full] - layout.bytes[light];
-    let mut returns = offers(layout, light, full);
-    // Relieving a disk that has no room matters more than even counts.
-    let has_no_room = returns.iter().all(|offer| offer.cost < 0)
-        && layout.held[light]
-            .iter()
-            .any(|&index| layout.can_move(index, light, full) && !layout.fits(index, full));
-    if has_no_room || layout.replicas.by_broker[full] > layout.replicas.by_broker[light] {
-        returns.push(Offer::default());
-    }
-    returns.sort_by_key(|offer| (offer.cost, offer.bytes));
-    let by_cost: Vec<&[Offer]> = returns.chunk_by(|a, b| a.cost == b.cost).collect();
-    let (mut best, mut best_rank) = (None, (0, 0));
-    for given in offers(layout, full, light) {
-        for returns in by_cost.iter().filter(|returns| given.cost + returns[0].cost <= cost_max) {
-            // The two sizes around the one that would close the gap.
-            let at = returns.partition_point(|offer| offer.bytes < given.bytes - gap / 2);
-            for taken in returns.iter().take(at + 1).skip(at.saturating_sub(1)) {
-                let gain = gap - (gap - 2 * (given.bytes - taken.bytes)).abs();
-                let copied = given.cost * given.bytes + taken.cost * taken.bytes;
-                let rank = (gain, -(given.cost + taken.cost));
-                if gain > 0 && 4 * gain >= copied && rank > best_rank {
-                    (best, best_rank) = (Some((given, *taken)), rank);
-                }
-            }
-        }
-    }
-    let Some((given, taken)) = best else { return false };
-    for (offer, from, to) in [(given, full, light), (taken, light, full)] {
-        if let Some(index) = offer.entry {
-            layout.shift(index, from, to);
-        }
-    }
-    true
 }
 
 #[cfg(test)]

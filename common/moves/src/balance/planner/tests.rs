@@ -195,3 +195,33 @@ fn a_broker_without_room_gives_large_replicas_away_and_gets_none_back() {
     targets[0].rooms = vec![-MB];
     assert_eq!(sums(&targets, &balance(&targets, &before), bytes), [80 * MB; 2]);
 }
+
+/// Broker 1 has 8 large replicas, and broker 2 has 8 small ones.
+fn lopsided() -> Vec<SizedPartition> {
+    partitions(&[[(90, &[1][..]); 8], [(1, &[2][..]); 8]].concat())
+}
+
+#[test]
+fn exchanges_end_with_the_round_that_reaches_the_limit_of_their_work() {
+    for (examined_max, copies, has_more) in [(1, 2, true), (EXAMINED_MAX, 8, false)] {
+        let (_, mut layout) = layout_of(&brokers("--"), &lopsided());
+        even_out_bytes(&mut layout, i64::MAX, examined_max);
+        assert_eq!((layout.copies, has_further_exchange(layout)), (copies, has_more));
+    }
+}
+
+#[test]
+fn a_plan_says_when_it_leaves_bytes_to_the_next() {
+    let targets = brokers("---");
+    assert!(balanced(&targets, &lopsided()).leaves_uneven_bytes);
+    let first = balance(&targets, &lopsided());
+    assert!(!balanced(&targets, &first).leaves_uneven_bytes);
+    assert_ne!(balance(&targets, &first), first);
+}
+
+#[test]
+fn an_empty_broker_without_room_does_not_keep_the_others_uneven() {
+    let mut targets = brokers("---");
+    targets[2].rooms = vec![0];
+    assert_eq!(sums(&targets, &balance(&targets, &lopsided()), bytes), [364 * MB, 364 * MB, 0]);
+}

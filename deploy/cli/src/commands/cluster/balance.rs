@@ -92,10 +92,13 @@ async fn execute(
         }
         None => eprintln!("A balancing is in progress; waiting for it"),
     }
-    if summary.is_some_and(|summary| summary.is_empty()) {
+    if summary.as_ref().is_some_and(BalanceSummary::is_empty) {
         return Ok(());
     }
     follow(output, admin).await?;
+    if summary.is_some_and(|summary| summary.leaves_uneven_bytes) {
+        return output.done("Balanced the cluster in part; run this again to even out the bytes");
+    }
     output.done("Balanced the cluster")
 }
 
@@ -116,6 +119,9 @@ fn show(
     print(output, summary, &plan)?;
     if let Some(figures) = &summary.lack_of_room {
         eprintln!("Warning: some brokers lack the room for their share. {}", printable(figures));
+    }
+    if summary.leaves_uneven_bytes {
+        eprintln!("Warning: this plan leaves the bytes uneven; the next one continues with them");
     }
     match (summary.is_empty(), &summary.lack_of_room) {
         (true, None) => output.done("The cluster is balanced: nothing to move"),
