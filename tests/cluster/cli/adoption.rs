@@ -222,6 +222,14 @@ async fn an_earlier_adoption_deletes_nothing_until_it_is_confirmed() {
     until(&|| logs.iter().all(|log| log.config().retention_ms == 1)).await;
     assert!(logs.iter().all(|log| !log.config().cleanup_delete && log.local_start_offset() == 37));
 
+    let suspended = async {
+        let reason = "no moves start while the znode";
+        while !site.ottla("cluster status", "").await.unwrap_or_else(|all| all).contains(reason) {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    };
+    tokio::time::timeout(TIMEOUT, suspended).await.unwrap();
+
     site.eventually("adopt confirm").await;
     // The followers learn it from the leader, although nothing is written.
     until(&|| logs.iter().all(|log| log.local_start_offset() > 37)).await;

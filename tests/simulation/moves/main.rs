@@ -69,8 +69,9 @@ fn moves_end_within_their_limits_and_cost_no_copy() -> anyhow::Result<()> {
 #[test]
 fn healing_ends_and_moves_nothing_while_nothing_is_wrong() -> anyhow::Result<()> {
     let mut totals = Totals::default();
-    // In seed 579, the only replica of a partition dies while it moves.
-    for seed in ottla_testing::seeds(20, 1000).chain([579]) {
+    // In seed 579, the only replica of a partition dies while it moves. In 785017362, the zone
+    // that is away has no replicas.
+    for seed in ottla_testing::seeds(20, 1000).chain([579, 785_017_362]) {
         let run = Run::new(seed, Size::Small, &mut totals);
         run.play_healing().with_context(|| format!("seed {seed}"))?;
     }

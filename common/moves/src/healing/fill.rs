@@ -91,7 +91,11 @@ impl<'a> Fills<'a> {
         awaited: Option<BrokerId>,
     ) -> Self {
         let open = loads.open_brokers(&drain::drained_brokers(plans));
-        let shares = shares(survey, loads, &open);
+        // An empty broker that is away must not raise the others' shares so that a filling begins.
+        let away = (survey.brokers.iter())
+            .filter(|(id, broker)| !broker.is_cordoned && !survey.members.contains(id));
+        let expected = Vec::from_iter(open.iter().chain(away.map(|(id, _)| id)).copied());
+        let [shares, least_shares] = [&open, &expected].map(|ids| shares(survey, loads, ids));
         let free_percent = |id| {
             let disks = survey.broker(id).disks.iter().filter(|disk| !disk.is_cordoned);
             disks.map(Disk::free_percent).max()
@@ -105,7 +109,8 @@ impl<'a> Fills<'a> {
                 // turn.
                 admits_negligible: free_percent(id) >= Some(most_free - 1),
             };
-            (2 * replicas < share || plans.running_for(Goal::Fill(id)).is_some())
+            let least_share = least_shares.get(&id).map_or(0, |least| share.min(*least));
+            (2 * replicas < least_share || plans.running_for(Goal::Fill(id)).is_some())
                 .then_some(Receiver { id, replicas, share, ceiling })
         });
         let balancing = plans.running_for(Goal::Balance).map(|_| Obstacle::Balancing);
@@ -144,13 +149,13 @@ impl<'a> Fills<'a> {
                 break;
             }
             let best = topic.take_best(|partition| {
-                let gift = self.best_gift(partition, receiver, loads)?;
+                let candidate = self.best_candidate(partition, receiver, loads)?;
                 if loads.brokers.get(&to)?.place_for(partition, receiver.ceiling).is_none() {
                     choice.full_at = Some(receiver.ceiling.percent);
                     return None;
                 }
-                let Some(obstacle) = queue.obstacle_to_healing(partition, gift.from) else {
-                    return Some(gift);
+                let Some(obstacle) = queue.obstacle_to_healing(partition, candidate.from) else {
+                    return Some(candidate);
                 };
                 choice.obstacles.add(obstacle, partition);
                 None
@@ -172,21 +177,21 @@ impl<'a> Fills<'a> {
 
     /// Which of a partition's replicas the receiver would take. A giver keeps at least the
     /// receiver's share, so it does not have to be filled next.
-    fn best_gift(
+    fn best_candidate(
         &self,
         partition: &SurveyedPartition,
         receiver: Receiver,
         loads: &Loads<'_>,
-    ) -> Option<Gift> {
+    ) -> Option<Candidate> {
         let own = loads.brokers.get(&receiver.id)?;
         let needs_leader =
             own.leaders * self.replicas <= own.replicas * self.survey.partitions.len();
-        let gifts = partition.replicas.iter().enumerate().filter_map(|(position, &from)| {
+        let candidates = partition.replicas.iter().enumerate().filter_map(|(position, &from)| {
             let load = loads.brokers.get(&from).filter(|load| load.replicas > receiver.share)?;
             self.open.binary_search(&from).ok()?;
             self.receivers.binary_search_by_key(&from, |other| other.id).err()?;
             let is_leader = position == 0;
-            Some(Gift {
+            Some(Candidate {
                 racks_gained: self.survey.racks_gained(partition, from, receiver.id)?,
                 has_needed_role: is_leader == needs_leader,
                 count: if is_leader {
@@ -197,13 +202,13 @@ impl<'a> Fills<'a> {
                 from,
             })
         });
-        gifts.max()
+        candidates.max()
     }
 }
 
 /// A replica that the receiver could take. The greatest is the best.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Gift {
+struct Candidate {
     racks_gained: u8,
     /// Preferred leader, or follower.
     has_needed_role: bool,
@@ -242,15 +247,15 @@ impl<'a> TopicPart<'a> {
         (self.held << 24) / self.replicas.max(1)
     }
 
-    /// Takes the best of a few partitions. One without a gift is not looked at again.
+    /// Takes the best of a few partitions. One without a candidate is not looked at again.
     fn take_best(
         &mut self,
-        mut gift: impl FnMut(&'a SurveyedPartition) -> Option<Gift>,
+        mut rate: impl FnMut(&'a SurveyedPartition) -> Option<Candidate>,
     ) -> Option<(&'a SurveyedPartition, BrokerId)> {
-        let candidates = self.sample.drain(..).chain(&mut self.unseen);
-        let rated = candidates.filter_map(|partition| Some((partition, gift(partition)?)));
+        let partitions = self.sample.drain(..).chain(&mut self.unseen);
+        let rated = partitions.filter_map(|partition| Some((partition, rate(partition)?)));
         let mut rated: Vec<_> = rated.take(FILL_SAMPLE_SIZE).collect();
-        rated.sort_by_key(|(_, gift)| *gift);
+        rated.sort_by_key(|(_, candidate)| *candidate);
         let (partition, best) = rated.pop()?;
         self.sample = rated.into_iter().map(|(partition, _)| partition).collect();
         self.held += 256;

@@ -253,3 +253,26 @@ fn a_cancelled_drain_does_not_continue_as_a_replacement() {
     overrule(&mut site.plans, Goal::Drain(BrokerId(3)), "", 0);
     assert!(site.round().healing.notes[0].ends_with("due for replacement in 30 min"));
 }
+
+#[test]
+fn the_absence_of_an_empty_broker_begins_no_filling_and_shortens_none() {
+    for (on_second, moves) in [(2, 0), (0, 6)] {
+        let partitions = [vec![&[1][..]; 12 - on_second], vec![&[2][..]; on_second]];
+        let mut site = Site::healing("aaa", &partitions.concat());
+        site.kill(3);
+        site.survey.members.remove(&BrokerId(3));
+        site.wait(10);
+        assert_eq!(site.finish(), moves);
+    }
+}
+
+#[test]
+fn time_does_not_count_while_the_metadata_suspends_healing() {
+    let mut site = six_brokers();
+    site.healing.suspension = Some("an adoption is not finished".to_owned());
+    site.kill(3);
+    assert!(site.wait(60).plans.is_idle());
+    site.healing.suspension = None;
+    assert!(site.wait(29).plans.is_idle());
+    assert_eq!(site.wait(1).reassignments.len(), 1);
+}

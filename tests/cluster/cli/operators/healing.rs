@@ -28,6 +28,11 @@ async fn a_dead_broker_is_replaced_once_healing_is_on_and_not_paused() {
         site.until_printed("cluster status", "healing: on, paused for another").await;
         site.must("cluster resume").await;
     }
+    site.until_replicas("orders", &[1, 2, 3]).await;
+    site.cancel_as_kafkas_tools_do("orders").await;
+    site.until_printed("cluster status", "healing: on, paused for another").await;
+    site.until_replicas("orders", &[1, 3]).await;
+    site.must("cluster resume").await;
     for (time, refusal) in [("8d", "at most 7 days"), ("3600", "with a unit")] {
         assert!(site.run(&format!("cluster pause --for {time}")).await.stderr.contains(refusal));
     }

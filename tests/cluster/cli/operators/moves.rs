@@ -91,6 +91,12 @@ impl Site {
         until(&self.brokers, partition_of(topic, |found| found.replicas == ids(replicas))).await;
     }
 
+    pub(super) async fn cancel_as_kafkas_tools_do(&self, topic: &str) {
+        let cancel = [(TopicPartition::new(topic, 0), None)].into();
+        let admin = Admin::new(client(&self.brokers).await);
+        admin.alter_partition_reassignments(&cancel).await.unwrap().remove(0).1.unwrap();
+    }
+
     pub(super) async fn stop(&mut self, id: i32) {
         self.brokers.stop_broker(id).await.unwrap();
         until(&self.brokers, |image| !image.brokers.contains_key(&BrokerId(id))).await;
@@ -143,9 +149,7 @@ async fn a_drain_can_be_cancelled_in_three_ways() {
         assert_eq!(site.operator.state_of_first(&site.brokers).await, state);
     }
     begin().await;
-    let cancel = [(TopicPartition::new("orders", 0), None)].into();
-    let admin = Admin::new(client(&site.brokers).await);
-    admin.alter_partition_reassignments(&cancel).await.unwrap().remove(0).1.unwrap();
+    site.cancel_as_kafkas_tools_do("orders").await;
     site.until_printed("cluster moves", "somebody cancelled the reassignment of orders-0").await;
     site.until_replicas("orders", &[2, 1]).await;
     site.brokers.stop().await;
