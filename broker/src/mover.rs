@@ -32,7 +32,7 @@ use ottla_moves::survey::Survey;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
-use self::checks::{Basis, Checks, has_one_broker};
+use self::checks::{Checks, Triggers, has_one_broker};
 use self::store::{PlanStore, plans_of};
 use self::survey::Surveyor;
 use crate::admin::partition_admin::{ElectionType, PerPartition};
@@ -146,23 +146,23 @@ impl Mover {
         };
         let plans = self.with_balance(&image, memory).await?;
         let (config, wall_ms) = (self.dynamic.at(&image).config.healing, self.admin.time_ms());
-        let (stored, basis) = (plans_of(&image), Basis::of(&image, wall_ms));
+        let (stored, triggers) = (plans_of(&image), Triggers::of(&image, wall_ms));
         let pause_left = stored.pause_left_ms(wall_ms).map_or(Duration::MAX, Duration::from_millis);
         let interval = Duration::from_millis(config.check_interval_ms()).min(pause_left);
         if stored.moves.is_empty() && stored.running().all(|plan| plan.goal.is_healing()) {
             memory.stalls = Stalls::default();
-            if let Some(left) = self.checks.time_to_next(&basis) {
+            if let Some(left) = self.checks.time_to_next(&triggers) {
                 return Ok(left.min(interval));
             }
             let has_no_state = stored.is_idle() && stored.absent_ms.is_empty();
             if has_no_state && (config.mode == HealingMode::Off || has_one_broker(&image)) {
                 memory.timers = Timers::default();
-                self.checks.record(basis, config, HealingCheck::default());
+                self.checks.record(triggers, config, HealingCheck::default());
                 return Ok(interval);
             }
         }
         let survey = self.surveyor.survey(&image).await?;
-        let (suspension, timers) = (basis.suspension.clone(), memory.timers.clone());
+        let (suspension, timers) = (triggers.suspension.clone(), memory.timers.clone());
         let input =
             HealingInput { config, suspension, monotonic_ms: monotonic_ms(), wall_ms, timers };
         memory.stalls.observe(&survey, &plans.moves, input.monotonic_ms);
@@ -170,7 +170,7 @@ impl Mover {
             round::decide(&survey, &plans, &memory.balance, &memory.stalls, &input)
         });
         // The survey may have waited for the coordinators, or for a broker that has since gone.
-        if Basis::of(&self.newest_image(), wall_ms) != basis {
+        if Triggers::of(&self.newest_image(), wall_ms) != triggers {
             return Ok(Duration::ZERO);
         }
         self.note_progress(&round);
@@ -180,7 +180,7 @@ impl Mover {
         log_plans(&stored, &round.plans);
         memory.timers = round.timers;
         if round.reverted.is_empty() {
-            self.checks.record(basis, config, round.healing);
+            self.checks.record(triggers, config, round.healing);
         } else {
             // This check has taken the reverted moves for somebody else's reassignments.
             self.checks.make_due();

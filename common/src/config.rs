@@ -404,8 +404,8 @@ fn parse_properties(whole: &str) -> Vec<(usize, Entry)> {
     entries
 }
 
-/// Whether a line ends in an odd number of backslashes.
-fn ends_in_continuation(line: &str) -> bool {
+/// Whether a line of a `.properties` text ends in an odd number of backslashes.
+pub fn ends_in_continuation(line: &str) -> bool {
     line.bytes().rev().take_while(|byte| *byte == b'\\').count() % 2 == 1
 }
 

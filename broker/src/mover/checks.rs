@@ -22,7 +22,7 @@ const LATENESS_MAX: Duration = Duration::from_secs(15);
 
 /// The facts whose change makes a check due at once.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Basis {
+pub(super) struct Triggers {
     /// Those that are not shutting down.
     brokers: Vec<(BrokerId, BrokerEpoch)>,
     /// Of the brokers' configs, which hold the settings and the cordons.
@@ -33,7 +33,7 @@ pub(super) struct Basis {
     pub suspension: Option<String>,
 }
 
-impl Basis {
+impl Triggers {
     pub(super) fn of(image: &MetadataImage, wall_ms: i64) -> Self {
         let plans = plans_of(image);
         let staying = image.brokers.values().filter(|broker| !broker.shutting_down);
@@ -65,7 +65,7 @@ pub(super) fn has_one_broker(image: &MetadataImage) -> bool {
 }
 
 struct LastCheck {
-    basis: Basis,
+    triggers: Triggers,
     next_at: Instant,
     result: HealingCheck,
 }
@@ -77,9 +77,9 @@ pub(super) struct Checks {
 
 impl Checks {
     /// `None` if a check is due.
-    pub(super) fn time_to_next(&self, basis: &Basis) -> Option<Duration> {
+    pub(super) fn time_to_next(&self, triggers: &Triggers) -> Option<Duration> {
         let last = self.last.borrow();
-        let next_at = last.as_ref().filter(|last| last.basis == *basis)?.next_at;
+        let next_at = last.as_ref().filter(|last| last.triggers == *triggers)?.next_at;
         Some(next_at.saturating_duration_since(Instant::now())).filter(|left| !left.is_zero())
     }
 
@@ -92,26 +92,26 @@ impl Checks {
         self.last.send_replace(None);
     }
 
-    pub(super) fn record(&self, basis: Basis, config: HealingConfig, result: HealingCheck) {
+    pub(super) fn record(&self, triggers: Triggers, config: HealingConfig, result: HealingCheck) {
         let before = self.last.borrow().as_ref().map(|last| last.result.clone());
-        if !basis.is_paused {
+        if !triggers.is_paused {
             log_news(config.mode, &before.unwrap_or_default(), &result);
         }
         let next_at = Instant::now() + Duration::from_millis(config.check_interval_ms());
-        self.last.send_replace(Some(LastCheck { basis, next_at, result }));
+        self.last.send_replace(Some(LastCheck { triggers, next_at, result }));
     }
 
-    /// Waits a moment for a check on the present basis.
-    pub(super) async fn wait_for(&self, basis: impl Fn() -> Basis) {
+    /// Waits a moment for a check of the present state.
+    pub(super) async fn wait_for(&self, triggers: impl Fn() -> Triggers) {
         let mut checks = self.last.subscribe();
         let checked =
-            checks.wait_for(|last| last.as_ref().is_some_and(|last| last.basis == basis()));
+            checks.wait_for(|last| last.as_ref().is_some_and(|last| last.triggers == triggers()));
         drop(timeout(CHECK_TIMEOUT, checked).await);
     }
 
-    pub(super) fn result(&self, basis: &Basis) -> Option<HealingCheck> {
+    pub(super) fn result(&self, triggers: &Triggers) -> Option<HealingCheck> {
         let is_current =
-            |last: &&LastCheck| last.basis == *basis && last.next_at.elapsed() < LATENESS_MAX;
+            |last: &&LastCheck| last.triggers == *triggers && last.next_at.elapsed() < LATENESS_MAX;
         self.last.borrow().as_ref().filter(is_current).map(|last| last.result.clone())
     }
 }

@@ -13,7 +13,7 @@ use ottla_moves::healing;
 use ottla_moves::limits::PAUSE_MS_MAX;
 use ottla_moves::requests::{HealingReport, MoveReply, MoveRequest, PlanReport};
 
-use super::checks::Basis;
+use super::checks::Triggers;
 use super::store::{cordon_op, plans_of};
 use super::{Mover, leftovers, log_plans};
 use crate::admin::AdminError;
@@ -51,7 +51,7 @@ impl Mover {
             MoveRequest::Status => {
                 self.store.image_as_controller()?;
                 self.checks
-                    .wait_for(|| Basis::of(&self.newest_image(), self.admin.time_ms()))
+                    .wait_for(|| Triggers::of(&self.newest_image(), self.admin.time_ms()))
                     .await;
                 Ok(MoveReply::default())
             }
@@ -84,7 +84,7 @@ impl Mover {
             healing: HealingReport {
                 mode: config.healing.mode,
                 pause_left_ms: plans.pause_left_ms(wall_ms),
-                check: self.checks.result(&Basis::of(&image, wall_ms)),
+                check: self.checks.result(&Triggers::of(&image, wall_ms)),
                 failure: self.failure.lock().clone(),
             },
             ..reply

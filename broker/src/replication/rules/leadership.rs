@@ -201,8 +201,8 @@ pub struct Leadership {
     leader_epoch: i32,
     epoch_start_offset: i64,
     replicas: Vec<BrokerId>,
-    /// See [`joining::heirs`].
-    heirs: Vec<BrokerId>,
+    /// See [`joining::possible_leaders`].
+    possible_leaders: Vec<BrokerId>,
     /// The log's end when the ISR was last found unable to commit.
     uncommitted_until: i64,
     record: Record,
@@ -233,7 +233,7 @@ impl Leadership {
             leader_epoch: state.leader_epoch,
             epoch_start_offset: beginning.epoch_start_offset,
             replicas: state.replicas.clone(),
-            heirs: joining::heirs(state),
+            possible_leaders: joining::possible_leaders(state),
             uncommitted_until: 0,
             record: Record::of(state),
             change: Change::None,
@@ -302,7 +302,7 @@ impl Leadership {
     pub fn update(&mut self, state: &PartitionImage) -> Vec<BrokerId> {
         let mut taken_out = Vec::new();
         self.replicas.clone_from(&state.replicas);
-        self.heirs = joining::heirs(state);
+        self.possible_leaders = joining::possible_leaders(state);
         self.followers.retain(|broker, _| state.replicas.contains(broker));
         if state.state_version > self.record.version {
             let own = match &self.change {

@@ -18,12 +18,12 @@ pub(crate) const AWAITED_MAX_MS: u64 = LAG_MAX_MS + 50;
 /// Waits for one replica begin at least this far apart, so those that fail delay few commits.
 pub(super) const AWAITED_EVERY_MS: u64 = 3_000;
 
-/// How far an heir may be behind the leader's end when it joins an ISR that cannot commit.
-const HEIR_LAG_MAX_MS: u64 = 1_000;
+/// How far a possible leader may be behind the present one when it joins an ISR that cannot commit.
+const TAKEOVER_LAG_MAX_MS: u64 = 1_000;
 
 /// The replicas to which a reassignment may leave the partition: the new ones, and all if it
 /// removes the leader.
-pub(super) fn heirs(state: &PartitionImage) -> Vec<BrokerId> {
+pub(super) fn possible_leaders(state: &PartitionImage) -> Vec<BrokerId> {
     let removes_leader = state.leader.is_some_and(|leader| state.removing.contains(&leader));
     if removes_leader { state.replicas.clone() } else { state.adding.clone() }
 }
@@ -36,15 +36,15 @@ impl Follower {
 }
 
 impl Leadership {
-    /// Whether an heir has to copy more than the high watermark asks for. While that stands
-    /// still, any number of records with `acks=1` may lie beyond it, and the replica's joining may
-    /// complete a reassignment that removes their only copy.
+    /// Whether a possible leader has to copy more than the high watermark asks for. While that
+    /// stands still, any number of records with `acks=1` may lie beyond it, and the replica's
+    /// joining may complete a reassignment that removes their only copy.
     pub(super) fn lacks_uncommitted(&self, id: BrokerId, own: Ends, now_ms: u64) -> bool {
         let keeps_up = |known: &Follower| {
             known.ends.log_end_offset >= own.log_end_offset
-                || known.caught_up_at_ms.is_some_and(|at_ms| now_ms <= at_ms + HEIR_LAG_MAX_MS)
+                || known.caught_up_at_ms.is_some_and(|at_ms| now_ms <= at_ms + TAKEOVER_LAG_MAX_MS)
         };
-        self.heirs.contains(&id)
+        self.possible_leaders.contains(&id)
             && self.high_watermark() < self.uncommitted_until
             && !self.followers.get(&id).is_some_and(keeps_up)
     }

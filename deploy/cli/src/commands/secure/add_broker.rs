@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
 use clap::Args;
-use ottla_common::config::Settings;
+use ottla_common::config::{Settings, ends_in_continuation};
+use ottla_common::text;
 use serde_json::json;
 
 use super::authority::Holder;
@@ -230,13 +231,13 @@ impl<'a> NewBroker<'a> {
 }
 
 /// The lines of a properties file, each with those that continue it.
-fn entries(text: &str) -> Vec<String> {
+fn entries(whole: &str) -> Vec<String> {
     let (mut entries, mut entry) = (Vec::new(), String::new());
-    for line in text.replace("\r\n", "\n").replace('\r', "\n").lines() {
+    for line in text::lines(whole) {
         let is_comment = entry.is_empty() && line.trim_start().starts_with(['#', '!']);
-        let backslashes = line.len() - line.trim_end_matches('\\').len();
+
         entry.extend([line, "\n"]);
-        if is_comment || backslashes.is_multiple_of(2) {
+        if is_comment || !ends_in_continuation(line) {
             entries.push(std::mem::take(&mut entry));
         }
     }
