@@ -180,6 +180,7 @@ impl<'a> Healing<'a> {
             Some(_) => 0,
             None => config.fill_delay_ms.saturating_sub(monotonic_ms.saturating_sub(since(id))),
         };
+        notes.extend_from_slice(&fills.notes);
         let mut receivers = fills.receivers.clone();
         receivers.sort_by_key(|receiver| left_ms(receiver.id));
         for receiver in receivers {

@@ -13,6 +13,7 @@ use ottla_common::types::{BrokerId, TopicPartition};
 use ottla_metadata::image::{MetadataImage, PartitionImage};
 use ottla_operations::health::HealthReport;
 use ottla_operations::why::{Cause, Subject, WhyOptions, explain};
+use ottla_operations::{healing, moves};
 use ottla_storage::disk::files::{FaultHook, FileOperation, FileSystem, Verdict};
 use ottla_tests::brokers::Brokers;
 use parking_lot::Mutex;
@@ -82,6 +83,8 @@ impl Site {
             ("acks.all.durability", durability),
             ("log.dir.stall.timeout.ms", "1200"),
             ("http.listen", "127.0.0.1:0"),
+            // Healing checks more often with a short delay.
+            ("cluster.healing.fill.delay.ms", "10000"),
             // Nothing else may move a leader or shrink an ISR.
             ("coordinator.session.timeout.ms", "120000"),
             ("replica.lag.time.max.ms", "600000"),
@@ -233,6 +236,17 @@ async fn nothing_moves_while_all_disks_hang() {
     let stalled = image.wait_until(TIMEOUT, are_all(DiskCondition::is_stalled)).await.unwrap();
     let hung = image.wait_until(TIMEOUT, are_all(|it| it == DiskCondition::Hung)).await.unwrap();
     assert_eq!(first_partition(&stalled), first_partition(&hung));
+    assert_eq!(site.admin.describe_log_dirs(BrokerId(2), None).await.unwrap()[0].total_bytes, -1);
+    let noted = async {
+        loop {
+            let reply = moves::status(&site.admin, TIMEOUT).await.unwrap().unwrap();
+            if healing::details(&reply.healing).concat().contains("broker 2 are not checked") {
+                break;
+            }
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    };
+    tokio::time::timeout(TIMEOUT, noted).await.unwrap();
     drop(injected);
     delivery.await.unwrap();
     site.brokers.stop().await;

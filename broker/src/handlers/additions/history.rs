@@ -272,7 +272,7 @@ impl Asker<'_> {
             .collect();
         growing.sort_by_key(|(_, rate)| std::cmp::Reverse(*rate));
         growing.truncate(GROWING_MAX);
-        let (total_bytes, usable_bytes) = dir.volume_bytes().unzip();
+        let (total_bytes, usable_bytes) = dir.volume_bytes_unless_stalled().unzip();
         DirReport {
             path: dir.path().display().to_string(),
             total_bytes,

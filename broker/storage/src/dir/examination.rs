@@ -19,6 +19,11 @@ impl LogDir {
         self.check_online().is_ok() && !self.health().is_stalled()
     }
 
+    /// For requests. On a stalled network file system, each would leave a thread hanging.
+    pub fn volume_bytes_unless_stalled(&self) -> Option<(u64, u64)> {
+        if self.health().is_stalled() { None } else { self.volume_bytes() }
+    }
+
     /// For how long the oldest call to the disk has been waiting, at least.
     pub fn waiting_ms(&self) -> u64 {
         self.file_system().activity().calls.age_ms()

@@ -16,7 +16,7 @@ pub(super) fn even_out_bytes(layout: &mut Layout, copies_max: i64, examined_max:
     let mut search = Search::new(layout, copies_max);
     while search.examined < examined_max {
         let tries_all_pairs = search.failed.is_empty();
-        if !search.round() {
+        if search.round(usize::MAX).is_none() {
             if tries_all_pairs {
                 break;
             }
@@ -25,9 +25,26 @@ pub(super) fn even_out_bytes(layout: &mut Layout, copies_max: i64, examined_max:
     }
 }
 
-/// Whether there would be another exchange without these limits.
-pub(super) fn has_further_exchange(mut layout: Layout) -> bool {
-    Search::new(&mut layout, i64::MAX).round()
+/// How even the bytes are after a plan.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Evenness {
+    /// No exchange is worth its copying.
+    Even,
+    /// The next plan would make more exchanges.
+    Unfinished,
+    /// It would only if this broker had more room.
+    LacksRoom(usize),
+}
+
+pub(super) fn evenness(mut layout: Layout) -> Evenness {
+    layout.carry_out();
+    if Search::new(&mut layout, i64::MAX).round(1).is_some() {
+        return Evenness::Unfinished;
+    }
+    let rooms = layout.ignore_disks();
+    let pair = Search::new(&mut layout, i64::MAX).round(1);
+    let tighter = pair.into_iter().flatten().min_by_key(|&broker| rooms[broker]);
+    tighter.map_or(Evenness::Even, Evenness::LacksRoom)
 }
 
 /// A replica that can be part of an exchange. Without an entry, it stands for giving nothing back.
@@ -57,17 +74,22 @@ impl<'a> Search<'a> {
         self.copies_max - self.layout.copies
     }
 
-    /// Each broker takes part in one exchange at most. Returns whether there was any.
-    fn round(&mut self) -> bool {
+    /// Each broker takes part in one exchange at most. Returns those of the last one.
+    fn round(&mut self, mut exchanges_left: usize) -> Option<[usize; 2]> {
         let mut brokers: Vec<usize> = (0..self.layout.targets).collect();
         brokers.sort_by_key(|&broker| self.layout.bytes[broker]);
         let mean = self.layout.bytes.iter().sum::<i64>() / (brokers.len() as i64).max(1);
-        let mut has_changed = false;
-        while let Some(full) = brokers.pop() {
+        let mut last = None;
+        while exchanges_left > 0
+            && let Some(full) = brokers.pop()
+        {
             let mut largest = None;
             for (at, &light) in brokers.iter().enumerate() {
                 let gap = self.layout.bytes[full] - self.layout.bytes[light];
-                if gap <= BYTES_GAP_MIN.max(mean / 10) || self.failed.contains(&(full, light)) {
+                if gap <= BYTES_GAP_MIN.max(mean / 10)
+                    || self.layout.replicas.movable[full][light] == 0
+                    || self.failed.contains(&(full, light))
+                {
                     continue;
                 }
                 // A gap of one replica is as even as counts that differ by one, and worth no more
@@ -76,13 +98,13 @@ impl<'a> Search<'a> {
                     && gap <= *largest.get_or_insert_with(|| self.largest_on(full)) + mean / 10;
                 if !is_tolerated && self.exchange(full, light) {
                     brokers.remove(at);
-                    has_changed = true;
+                    (last, exchanges_left) = (Some([light, full]), exchanges_left - 1);
                     break;
                 }
                 self.failed.insert((full, light));
             }
         }
-        has_changed
+        last
     }
 
     fn largest_on(&mut self, broker: usize) -> i64 {

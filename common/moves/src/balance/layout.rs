@@ -51,7 +51,7 @@ impl Tally {
     }
 }
 
-/// Only [`Layout::set`] changes the entries and their sums.
+/// Only [`Layout::set`] changes the replicas and their sums.
 #[derive(Debug)]
 pub(super) struct Layout {
     /// The rack of each broker.
@@ -172,6 +172,31 @@ impl Layout {
             self.held[broker].push(index);
         }
         self.count(index, 1);
+    }
+
+    /// Becomes the layout from which the next plan starts.
+    pub(super) fn carry_out(&mut self) {
+        for Entry { bytes, before, replicas, .. } in &mut self.entries {
+            for &left in before.iter().filter(|broker| !replicas.contains(broker)) {
+                self.received[left] -= *bytes + REPLICA_OVERHEAD_BYTES;
+            }
+            before.clone_from(replicas);
+        }
+        // It is not known which of a broker's disks change.
+        for (rooms, received) in self.rooms.iter_mut().zip(&self.received) {
+            let part = received / (rooms.len() as i64).max(1);
+            rooms.iter_mut().for_each(|room| *room = room.saturating_sub(part));
+        }
+        self.received.fill(0);
+        self.largest_received.fill(0);
+        self.is_moved.fill(false);
+        self.copies = 0;
+    }
+
+    /// Lets every replica fit. Returns the room that each target had on its best disk.
+    pub(super) fn ignore_disks(&mut self) -> Vec<Option<i64>> {
+        let rooms = std::mem::replace(&mut self.rooms, vec![vec![i64::MAX]; self.targets]);
+        rooms.into_iter().map(|rooms| rooms.into_iter().max()).collect()
     }
 
     /// Adds an entry to the sums (1), or takes it out (-1).

@@ -16,7 +16,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::exchanges::{EXAMINED_MAX, even_out_bytes, has_further_exchange};
+use super::exchanges::{EXAMINED_MAX, Evenness, even_out_bytes, evenness};
 use super::layout::{Entry, Layout, Tally};
 
 /// How many replicas are compared for one move. It keeps large clusters from taking minutes.
@@ -46,7 +46,7 @@ impl Target {
 pub struct Balanced {
     /// Of each partition.
     pub replicas: Vec<Vec<i32>>,
-    /// The targets that would have got more replicas if they had room.
+    /// The targets that would have got more replicas or bytes if they had room.
     pub full: BTreeSet<i32>,
     /// Whether step 3 has ended at one of its limits, with exchanges left for another plan.
     pub leaves_uneven_bytes: bool,
@@ -84,9 +84,13 @@ pub fn balanced(targets: &[Target], partitions: &[SizedPartition]) -> Balanced {
     }
     even_out(&mut layout, |layout| &layout.leaders, pass_leadership);
     let ids_of = |entry: &Entry| entry.replicas.iter().map(|&broker| ids[broker]).collect();
-    let full = full.into_iter().map(|broker| ids[broker]).collect();
     let replicas = layout.entries.iter().map(ids_of).collect();
-    Balanced { replicas, full, leaves_uneven_bytes: has_further_exchange(layout) }
+    let evenness = evenness(layout);
+    if let Evenness::LacksRoom(broker) = evenness {
+        full.insert(broker);
+    }
+    let full = full.into_iter().map(|broker| ids[broker]).collect();
+    Balanced { replicas, full, leaves_uneven_bytes: evenness == Evenness::Unfinished }
 }
 
 /// Numbers the brokers, the targets first. Returns their IDs in that order.

@@ -7,11 +7,11 @@ use std::collections::{BTreeMap, BinaryHeap};
 use std::fmt;
 
 use ottla_common::cluster_tree::{Goal, MovePlans};
-use ottla_common::quantities::{count_of, count_text};
+use ottla_common::quantities::{count_of, count_text, some_of};
 use ottla_common::types::{BrokerId, TopicId};
 
 use crate::drain;
-use crate::limits::{FILL_CHOICES_MAX, FILL_MARGIN_PERCENT, FILL_SAMPLE_SIZE};
+use crate::limits::{FILL_CHOICES_MAX, FILL_MARGIN_PERCENT, FILL_SAMPLE_SIZE, NAMED_MAX};
 use crate::load::Loads;
 use crate::obstacles::{Obstacle, Obstacles};
 use crate::queue::{Queue, ReadyMove};
@@ -74,6 +74,8 @@ pub(super) struct Fills<'a> {
     /// The brokers that are being filled, and those with under half of their share, in the order
     /// of their IDs. They give no replicas.
     pub receivers: Vec<Receiver>,
+    /// On those that would be receivers if no empty broker were away.
+    pub notes: Vec<String>,
     /// The brokers that take replicas, in the order of their IDs. Only these give any.
     open: Vec<BrokerId>,
     /// Why the shares are not known now.
@@ -94,7 +96,8 @@ impl<'a> Fills<'a> {
         // An empty broker that is away must not raise the others' shares so that a filling begins.
         let away = (survey.brokers.iter())
             .filter(|(id, broker)| !broker.is_cordoned && !survey.members.contains(id));
-        let expected = Vec::from_iter(open.iter().chain(away.map(|(id, _)| id)).copied());
+        let away = Vec::from_iter(away.map(|(id, _)| *id));
+        let expected = [&open[..], &away].concat();
         let [shares, least_shares] = [&open, &expected].map(|ids| shares(survey, loads, ids));
         let free_percent = |id| {
             let disks = survey.broker(id).disks.iter().filter(|disk| !disk.is_cordoned);
@@ -109,14 +112,21 @@ impl<'a> Fills<'a> {
                 // turn.
                 admits_negligible: free_percent(id) >= Some(most_free - 1),
             };
-            let least_share = least_shares.get(&id).map_or(0, |least| share.min(*least));
-            (2 * replicas < least_share || plans.running_for(Goal::Fill(id)).is_some())
+
+            (2 * replicas < share || plans.running_for(Goal::Fill(id)).is_some())
                 .then_some(Receiver { id, replicas, share, ceiling })
         });
+        let (receivers, passed_over): (Vec<_>, Vec<_>) =
+            receivers.partition(|Receiver { id, replicas, .. }| {
+                least_shares.get(id).is_some_and(|least| 2 * replicas < *least)
+                    || plans.running_for(Goal::Fill(*id)).is_some()
+            });
+        let notes =
+            passed_over.into_iter().map(|receiver| why_passed_over(receiver, &away)).collect();
         let balancing = plans.running_for(Goal::Balance).map(|_| Obstacle::Balancing);
         let obstacle = balancing.or(awaited.map(Obstacle::Awaited));
         let replicas = survey.partitions.iter().map(|partition| partition.replicas.len()).sum();
-        Self { survey, receivers: receivers.collect(), open, obstacle, replicas }
+        Self { survey, receivers, notes, open, obstacle, replicas }
     }
 
     /// Also reserves the room for the moves.
@@ -204,6 +214,15 @@ impl<'a> Fills<'a> {
         });
         candidates.max()
     }
+}
+
+fn why_passed_over(receiver: Receiver, away: &[BrokerId]) -> String {
+    let away = Vec::from_iter(away.iter().map(|id| format!("broker {id}")));
+    format!(
+        "{receiver}, but would have enough if {} returned; run \"ottla cluster remove\" for a \
+         broker that is gone for good",
+        some_of(&away, NAMED_MAX)
+    )
 }
 
 /// A replica that the receiver could take. The greatest is the best.

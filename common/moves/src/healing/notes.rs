@@ -24,7 +24,8 @@ pub(super) fn of_brokers(survey: &Survey, plans: &MovePlans) -> Vec<String> {
             )),
             Availability::Up | Availability::Down => None,
             Availability::Silent => Some(format!(
-                "the disks of broker {id} are not checked: it does not answer the controller"
+                "the disks of broker {id} are not checked: it does not answer the controller, or \
+                 one of them is stalled"
             )),
             Availability::DirectoryOffline => Some(format!(
                 "broker {id} has a log directory that is offline, and only brokers that are down \

@@ -261,7 +261,8 @@ fn the_absence_of_an_empty_broker_begins_no_filling_and_shortens_none() {
         let mut site = Site::healing("aaa", &partitions.concat());
         site.kill(3);
         site.survey.members.remove(&BrokerId(3));
-        site.wait(10);
+        let notes = site.wait(10).healing.notes.concat();
+        assert_eq!(notes.contains("would have enough if broker 3 returned"), moves == 0);
         assert_eq!(site.finish(), moves);
     }
 }

@@ -203,10 +203,12 @@ fn lopsided() -> Vec<SizedPartition> {
 
 #[test]
 fn exchanges_end_with_the_round_that_reaches_the_limit_of_their_work() {
-    for (examined_max, copies, has_more) in [(1, 2, true), (EXAMINED_MAX, 8, false)] {
+    for (examined_max, copies, after) in
+        [(1, 2, Evenness::Unfinished), (EXAMINED_MAX, 8, Evenness::Even)]
+    {
         let (_, mut layout) = layout_of(&brokers("--"), &lopsided());
         even_out_bytes(&mut layout, i64::MAX, examined_max);
-        assert_eq!((layout.copies, has_further_exchange(layout)), (copies, has_more));
+        assert_eq!((layout.copies, evenness(layout)), (copies, after));
     }
 }
 
@@ -224,4 +226,25 @@ fn an_empty_broker_without_room_does_not_keep_the_others_uneven() {
     let mut targets = brokers("---");
     targets[2].rooms = vec![0];
     assert_eq!(sums(&targets, &balance(&targets, &lopsided()), bytes), [364 * MB, 364 * MB, 0]);
+}
+
+#[test]
+fn a_plan_says_when_a_disk_keeps_the_bytes_uneven() {
+    let before = partitions(&[[(100, &[1][..]); 20], [(60, &[2][..]); 20]].concat());
+    let mut targets = brokers("--");
+    for (room, has_next, full) in [(250, true, None), (90, false, Some(2)), (5000, false, None)] {
+        targets[1].rooms = vec![room * MB];
+        let plan = balanced(&targets, &before);
+        assert_eq!((plan.leaves_uneven_bytes, plan.full.first().copied()), (has_next, full));
+    }
+}
+
+#[test]
+fn no_work_is_spent_on_brokers_between_which_racks_allow_no_move() {
+    let mut before = lopsided();
+    before.iter_mut().for_each(|partition| partition.replicas.push(3));
+    before.extend(vec![SizedPartition { topic: 0, bytes: MB / 5, replicas: vec![3, 4] }; 1820]);
+    let (_, mut layout) = layout_of(&brokers("aaba"), &before);
+    even_out_bytes(&mut layout, i64::MAX, 1000);
+    assert_eq!(layout.bytes[0], layout.bytes[1]);
 }

@@ -96,10 +96,13 @@ async fn execute(
         return Ok(());
     }
     follow(output, admin).await?;
-    if summary.is_some_and(|summary| summary.leaves_uneven_bytes) {
-        return output.done("Balanced the cluster in part; run this again to even out the bytes");
-    }
-    output.done("Balanced the cluster")
+    output.done(match summary {
+        None => "The balancing is complete",
+        Some(summary) if summary.leaves_uneven_bytes => {
+            "Balanced the cluster in part; run this again to even out the bytes"
+        }
+        Some(_) => "Balanced the cluster",
+    })
 }
 
 /// Saves and prints a plan.
@@ -151,6 +154,7 @@ fn print(output: Output, balance: &BalanceSummary, plan: &Plan) -> anyhow::Resul
             "moves": balance.moves,
             "moved_bytes": balance.moved_bytes,
             "leader_changes": balance.leader_changes,
+            "leaves_uneven_bytes": balance.leaves_uneven_bytes,
             "plan": plan,
         }));
     }
