@@ -52,16 +52,13 @@ pub(crate) async fn handle(
     if context.connection.peer_broker.get().is_none() {
         return tasks::block_in_place(|| describe_all(&context, &request));
     }
-    let turn = tokio::time::timeout(TURN_TIMEOUT, context.parts.measuring_disks.lock()).await;
-    let described =
-        turn.ok().map(|_turn| tasks::block_in_place(|| describe_all(&context, &request)));
-    // The controller would take a stalled disk for a full one.
-    let mut dirs = context.parts.replicas.logs().dirs().iter();
-    let has_stall = dirs.any(|dir| !dir.is_responsive() && dir.offline_reason().is_none());
-    described.filter(|_| !has_stall).unwrap_or_else(|| DescribeLogDirsResponse {
-        error_code: ErrorCode::RequestTimedOut.code(),
-        ..DescribeLogDirsResponse::default()
-    })
+    match tokio::time::timeout(TURN_TIMEOUT, context.parts.measuring_disks.lock()).await {
+        Ok(_turn) => tasks::block_in_place(|| describe_all(&context, &request)),
+        Err(_) => DescribeLogDirsResponse {
+            error_code: ErrorCode::RequestTimedOut.code(),
+            ..DescribeLogDirsResponse::default()
+        },
+    }
 }
 
 /// Waits for the disks.

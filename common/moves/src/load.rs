@@ -150,7 +150,7 @@ impl<'a> Loads<'a> {
         let mut disks = load.broker.disks.iter().zip(&mut load.incoming);
         let Some((disk, incoming)) = index.and_then(|index| disks.nth(index)) else { return false };
         let ceiling = Ceiling { percent: self.ceiling.percent + OVERRUN_PERCENT, ..self.ceiling };
-        let is_overrun = disk.room(*incoming, ceiling) < 0;
+        let is_overrun = disk.is_measured() && disk.room(*incoming, ceiling) < 0;
         if is_overrun {
             *incoming -= partition.missing_on(moved.to);
         }
@@ -166,10 +166,14 @@ impl<'a> Loads<'a> {
                 let used = (disk.total_bytes - disk.free_bytes) as f64;
                 let has_several = load.broker.disks.len() > 1;
                 let dir = if has_several { format!("{} of ", disk.log_dir) } else { String::new() };
+                if !disk.is_measured() {
+                    texts.push(format!("{dir}broker {id} does not report its free space"));
+                    continue;
+                }
                 texts.push(format!(
                     "{dir}broker {id} has room for {} ({:.0} % of {} used)",
                     size_text(room.max(0) as f64),
-                    100.0 * used / disk.total_bytes.max(1) as f64,
+                    100.0 * used / disk.total_bytes as f64,
                     size_text(disk.total_bytes as f64),
                 ));
             }

@@ -145,7 +145,10 @@ impl<'a> Obstacles<'a> {
 
 /// Why a broker takes no replicas.
 fn state_of(id: BrokerId, loads: &Loads<'_>) -> &'static str {
-    match loads.brokers.get(&id).map(|load| load.broker.availability) {
+    let broker = loads.brokers.get(&id).map(|load| load.broker);
+    let is_unmeasured = broker.is_some_and(|broker| broker.unmeasured_disks().next().is_some());
+    match broker.map(|broker| broker.availability) {
+        Some(Availability::Up) if is_unmeasured => "has a disk that does not report its size",
         Some(Availability::Up) => "is cordoned",
         Some(Availability::Silent) => "does not answer the controller",
         Some(Availability::DirectoryOffline) => "has a log directory that is offline",

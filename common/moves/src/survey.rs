@@ -34,6 +34,13 @@ impl SurveyedBroker {
     pub(crate) fn takes_replicas(&self) -> bool {
         self.availability == Availability::Up && !self.is_cordoned
     }
+
+    /// Those that are stalled, for example. An offline one shows in the availability instead.
+    pub(crate) fn unmeasured_disks(&self) -> impl Iterator<Item = &Disk> {
+        self.disks
+            .iter()
+            .filter(|disk| self.availability == Availability::Up && !disk.is_measured())
+    }
 }
 
 /// The volume of a log directory.
@@ -49,6 +56,11 @@ pub struct Disk {
 }
 
 impl Disk {
+    /// A disk of unknown size has no room, and is not above any limit.
+    pub(crate) fn is_measured(&self) -> bool {
+        self.total_bytes > 0
+    }
+
     /// How many more bytes fit below the ceiling once `incoming` have arrived; negative above it.
     pub(crate) fn room(&self, incoming: i64, ceiling: Ceiling) -> i64 {
         let room = self.free_bytes - self.total_bytes / 100 * (100 - ceiling.percent);

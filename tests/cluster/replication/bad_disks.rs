@@ -240,7 +240,7 @@ async fn nothing_moves_while_all_disks_hang() {
     let noted = async {
         loop {
             let reply = moves::status(&site.admin, TIMEOUT).await.unwrap().unwrap();
-            if healing::details(&reply.healing).concat().contains("broker 2 are not checked") {
+            if healing::details(&reply.healing).concat().contains("broker 2 does not report") {
                 break;
             }
             tokio::time::sleep(Duration::from_millis(100)).await;

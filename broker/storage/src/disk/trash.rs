@@ -13,7 +13,7 @@ mod manifest;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use ottla_common::types::{TopicId, TopicPartition};
@@ -40,6 +40,9 @@ const SPARE_LABELS: [&str; 2] = ["reassigned", "duplicate"];
 /// How long the logs of a topic that is about to be restored are safe from removal.
 const PIN_TIME: Duration = Duration::from_secs(60);
 
+/// Metrics and `why` must answer while a disk hangs.
+const SIZE_TIMEOUT: Duration = Duration::from_millis(500);
+
 #[derive(Debug)]
 pub struct Trash {
     file_system: FileSystem,
@@ -49,6 +52,8 @@ pub struct Trash {
     retention_ms: AtomicI64,
     /// The wall time of the last housekeeping, which dates new entries.
     now_ms: AtomicI64,
+    /// The last result of [`Self::size_bytes`].
+    known_bytes: AtomicU64,
     state: Mutex<TrashState>,
 }
 
@@ -58,6 +63,12 @@ struct TrashState {
     /// Until when the entries of a topic must stay.
     pins: BTreeMap<TopicId, Instant>,
     next_number: u64,
+}
+
+impl TrashState {
+    fn bytes(&self) -> u64 {
+        self.entries.values().map(|entry| entry.bytes).sum()
+    }
 }
 
 #[derive(Debug, Default)]
@@ -109,6 +120,7 @@ impl Trash {
             dir: dir.to_owned(),
             path,
             retention_ms: AtomicI64::new(DEFAULT_RETENTION_MS),
+            known_bytes: AtomicU64::new(state.bytes()),
             now_ms: AtomicI64::new(0),
             state: Mutex::new(state),
         }
@@ -118,9 +130,12 @@ impl Trash {
         &self.path
     }
 
-    /// The bytes of records in it.
+    /// The bytes of records in it. While a change waits for the disk, the last known number.
     pub fn size_bytes(&self) -> u64 {
-        self.state.lock().entries.values().map(|entry| entry.bytes).sum()
+        if let Some(state) = self.state.try_lock_for(SIZE_TIMEOUT) {
+            self.known_bytes.store(state.bytes(), Ordering::Relaxed);
+        }
+        self.known_bytes.load(Ordering::Relaxed)
     }
 
     /// The bytes of the copies whose partitions are served from other logs.
@@ -401,5 +416,20 @@ impl Entry {
             self.bytes += files.iter().map(|file| file.length).sum::<u64>();
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn its_size_is_known_while_a_change_waits_for_the_disk() {
+        let dir = tempfile::tempdir().unwrap();
+        let trash = Trash::open(&FileSystem::default(), dir.path());
+        trash.state.lock().entries.insert(PathBuf::new(), Entry { bytes: 7, ..Entry::default() });
+        assert_eq!(trash.size_bytes(), 7);
+        let _waiting = trash.state.lock();
+        assert_eq!(trash.size_bytes(), 7);
     }
 }

@@ -41,10 +41,8 @@ pub(super) fn evenness(mut layout: Layout) -> Evenness {
     if Search::new(&mut layout, i64::MAX).round(1).is_some() {
         return Evenness::Unfinished;
     }
-    let rooms = layout.ignore_disks();
-    let pair = Search::new(&mut layout, i64::MAX).round(1);
-    let tighter = pair.into_iter().flatten().min_by_key(|&broker| rooms[broker]);
-    tighter.map_or(Evenness::Even, Evenness::LacksRoom)
+    layout.ignore_disks();
+    Search::new(&mut layout, i64::MAX).round(1).map_or(Evenness::Even, Evenness::LacksRoom)
 }
 
 /// A replica that can be part of an exchange. Without an entry, it stands for giving nothing back.
@@ -74,8 +72,8 @@ impl<'a> Search<'a> {
         self.copies_max - self.layout.copies
     }
 
-    /// Each broker takes part in one exchange at most. Returns those of the last one.
-    fn round(&mut self, mut exchanges_left: usize) -> Option<[usize; 2]> {
+    /// Each broker takes part in one exchange at most. Returns the lighter broker of the last one.
+    fn round(&mut self, mut exchanges_left: usize) -> Option<usize> {
         let mut brokers: Vec<usize> = (0..self.layout.targets).collect();
         brokers.sort_by_key(|&broker| self.layout.bytes[broker]);
         let mean = self.layout.bytes.iter().sum::<i64>() / (brokers.len() as i64).max(1);
@@ -98,7 +96,7 @@ impl<'a> Search<'a> {
                     && gap <= *largest.get_or_insert_with(|| self.largest_on(full)) + mean / 10;
                 if !is_tolerated && self.exchange(full, light) {
                     brokers.remove(at);
-                    (last, exchanges_left) = (Some([light, full]), exchanges_left - 1);
+                    (last, exchanges_left) = (Some(light), exchanges_left - 1);
                     break;
                 }
                 self.failed.insert((full, light));

@@ -193,10 +193,9 @@ impl Layout {
         self.copies = 0;
     }
 
-    /// Lets every replica fit. Returns the room that each target had on its best disk.
-    pub(super) fn ignore_disks(&mut self) -> Vec<Option<i64>> {
-        let rooms = std::mem::replace(&mut self.rooms, vec![vec![i64::MAX]; self.targets]);
-        rooms.into_iter().map(|rooms| rooms.into_iter().max()).collect()
+    /// Lets every replica fit.
+    pub(super) fn ignore_disks(&mut self) {
+        self.rooms.fill(vec![i64::MAX]);
     }
 
     /// Adds an entry to the sums (1), or takes it out (-1).

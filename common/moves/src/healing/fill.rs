@@ -121,10 +121,11 @@ impl<'a> Fills<'a> {
                 least_shares.get(id).is_some_and(|least| 2 * replicas < *least)
                     || plans.running_for(Goal::Fill(*id)).is_some()
             });
-        let notes =
-            passed_over.into_iter().map(|receiver| why_passed_over(receiver, &away)).collect();
+
         let balancing = plans.running_for(Goal::Balance).map(|_| Obstacle::Balancing);
         let obstacle = balancing.or(awaited.map(Obstacle::Awaited));
+        let passed_over = passed_over.into_iter().filter(|_| obstacle.is_none());
+        let notes = passed_over.map(|receiver| why_passed_over(receiver, &away)).collect();
         let replicas = survey.partitions.iter().map(|partition| partition.replicas.len()).sum();
         Self { survey, receivers, notes, open, obstacle, replicas }
     }
@@ -137,7 +138,9 @@ impl<'a> Fills<'a> {
         queue: &Queue<'a>,
     ) -> Choice<'a> {
         let (to, mut choice) = (receiver.id, Choice::default());
-        let own_obstacle = (!self.open.contains(&to)).then_some(Obstacle::Awaited(to));
+        let is_measured = self.survey.broker(to).unmeasured_disks().next().is_none();
+        let own_obstacle =
+            (!self.open.contains(&to) || !is_measured).then_some(Obstacle::Awaited(to));
         if let Some(obstacle) = self.obstacle.clone().or(own_obstacle) {
             choice.obstacles.add_general(obstacle);
             return choice;

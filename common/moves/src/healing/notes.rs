@@ -8,13 +8,17 @@ use crate::survey::{Availability, Ceiling, Disk, Survey};
 
 pub(super) fn of_brokers(survey: &Survey, plans: &MovePlans) -> Vec<String> {
     let limit = Ceiling::strict(survey.limits.disk_max_percent);
-    let mut disks = survey.brokers.values().flat_map(|broker| &broker.disks);
+    let mut disks =
+        survey.brokers.values().flat_map(|broker| &broker.disks).filter(|disk| disk.is_measured());
     // On a workstation, all brokers share a disk that other files have filled.
     let limit = Ceiling { admits_negligible: disks.all(|disk| disk.room(0, limit) < 0), ..limit };
     let mut notes = Vec::new();
     for (&id, broker) in &survey.brokers {
         let full = broker.disks.iter().filter(|disk| disk.room(0, limit) < 0);
         notes.extend(full.map(|disk| of_full_disk(id, disk)));
+        notes.extend(broker.unmeasured_disks().map(|disk| {
+            format!("the disk of {} on broker {id} does not report its size", disk.log_dir)
+        }));
         let mut ended = plans.plans.iter().filter(|plan| plan.state == PlanState::Done);
         let is_replaced =
             !survey.members.contains(&id) && ended.any(|plan| plan.goal == Goal::Replace(id));
@@ -24,8 +28,7 @@ pub(super) fn of_brokers(survey: &Survey, plans: &MovePlans) -> Vec<String> {
             )),
             Availability::Up | Availability::Down => None,
             Availability::Silent => Some(format!(
-                "the disks of broker {id} are not checked: it does not answer the controller, or \
-                 one of them is stalled"
+                "the disks of broker {id} are not checked: it does not answer the controller"
             )),
             Availability::DirectoryOffline => Some(format!(
                 "broker {id} has a log directory that is offline, and only brokers that are down \

@@ -51,7 +51,8 @@ pub(super) fn enqueue<'a>(
     }
     for plan in plans.running() {
         if let Goal::Relieve(id) = plan.goal
-            && survey.broker(id).disks.is_empty()
+            && let broker = survey.broker(id)
+            && (broker.disks.is_empty() || broker.unmeasured_disks().next().is_some())
         {
             queue.of(plan.goal).obstacles.add_general(Obstacle::Awaited(id));
         }

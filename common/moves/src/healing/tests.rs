@@ -277,3 +277,17 @@ fn time_does_not_count_while_the_metadata_suspends_healing() {
     assert!(site.wait(29).plans.is_idle());
     assert_eq!(site.wait(1).reassignments.len(), 1);
 }
+
+#[test]
+fn a_disk_of_unknown_size_reverts_no_move_and_ends_no_plan() {
+    for (on_second, percent, stalled) in [(40, 82, 1), (0, 50, 2)] {
+        let mut site = Site::healing("aa", &[vec![&[1][..]; 40], vec![&[2]; on_second]].concat());
+        site.use_disk(1, percent);
+        site.wait(10);
+        let disk = &mut site.broker(stalled).disks[0];
+        (disk.total_bytes, disk.free_bytes) = (0, 0);
+        assert!(site.round().healing.notes.concat().ends_with("does not report its size"));
+        assert_eq!(site.finish(), 2);
+        assert!(!site.plans.is_idle());
+    }
+}

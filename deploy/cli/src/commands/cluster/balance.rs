@@ -101,6 +101,9 @@ async fn execute(
         Some(summary) if summary.leaves_uneven_bytes => {
             "Balanced the cluster in part; run this again to even out the bytes"
         }
+        Some(summary) if summary.lack_of_room.is_some() => {
+            "Balanced the cluster as far as its disks allow"
+        }
         Some(_) => "Balanced the cluster",
     })
 }
@@ -155,6 +158,7 @@ fn print(output: Output, balance: &BalanceSummary, plan: &Plan) -> anyhow::Resul
             "moved_bytes": balance.moved_bytes,
             "leader_changes": balance.leader_changes,
             "leaves_uneven_bytes": balance.leaves_uneven_bytes,
+            "lack_of_room": balance.lack_of_room,
             "plan": plan,
         }));
     }
