@@ -101,6 +101,9 @@ fn check_settled(survey: &Survey, plans: &MovePlans) -> Result<(), String> {
     // The plan would take all replicas from such a broker.
     let mut open = survey.brokers.iter().filter(|(_, broker)| !broker.is_cordoned);
     open.try_for_each(|(id, broker)| match broker.availability {
+        Availability::Up if broker.has_unknown_room() => {
+            Err(format!("broker {id} has a disk that does not report its size"))
+        }
         Availability::Up | Availability::Down => Ok(()),
         Availability::Silent => Err(format!("broker {id} does not answer the controller")),
         Availability::DirectoryOffline => Err(format!(
@@ -190,7 +193,7 @@ pub(crate) fn enqueue<'a>(
         }
         for (from, to) in steps {
             let obstacles = &mut queue.of(goal).obstacles;
-            if !survey.broker(to).takes_replicas() {
+            if !survey.broker(to).takes_replicas() || survey.broker(to).has_unknown_room() {
                 obstacles.add(Obstacle::Unavailable(to), partition);
                 break;
             }

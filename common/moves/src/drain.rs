@@ -262,7 +262,9 @@ impl Drains<'_> {
         if let Some((id, _)) = best {
             return Some(**id);
         }
-        let obstacle = match candidates.iter().find(|(_, load)| !load.broker.takes_replicas()) {
+        let may_have_room =
+            |load: &BrokerLoad<'_>| !load.broker.takes_replicas() || load.broker.has_unknown_room();
+        let obstacle = match candidates.iter().find(|(_, load)| may_have_room(load)) {
             Some((silent, _)) => Obstacle::Unavailable(**silent),
             None if candidates.is_empty() && self.replaced.contains(&from) => {
                 Obstacle::NoSuccessor(None)

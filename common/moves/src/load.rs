@@ -7,7 +7,7 @@ use ottla_common::quantities::{size_text, some_of};
 use ottla_common::types::BrokerId;
 
 use crate::limits::{NAMED_MAX, OVERRUN_PERCENT, REPLICA_OVERHEAD_BYTES};
-use crate::survey::{Ceiling, Disk, Survey, SurveyedBroker, SurveyedPartition};
+use crate::survey::{Availability, Ceiling, Disk, Survey, SurveyedBroker, SurveyedPartition};
 
 /// Replicas that leave a disk count until they are gone, so moves fit in any order.
 #[derive(Clone, Debug)]
@@ -60,6 +60,10 @@ impl BrokerLoad<'_> {
             needed,
             room,
         })
+    }
+
+    fn disk_of(&self, moved: &ReplicaMove, partition: &SurveyedPartition) -> Option<usize> {
+        partition.copy_on(self.id).map(|copy| copy.disk).or_else(|| self.disk_at(&moved.log_dir))
     }
 
     fn disk_at(&self, log_dir: &str) -> Option<usize> {
@@ -142,11 +146,19 @@ impl<'a> Loads<'a> {
         self.brokers.entry(to).and_modify(|load| load.leaders += 1);
     }
 
+    /// Whether the new broker of a move is up, and the new disk is not stalled.
+    pub(crate) fn can_receive(&self, moved: &ReplicaMove, partition: &SurveyedPartition) -> bool {
+        self.brokers.get(&moved.to).is_some_and(|load| {
+            let disk =
+                load.disk_of(moved, partition).and_then(|index| load.broker.disks.get(index));
+            load.broker.availability == Availability::Up && disk.is_none_or(Disk::is_measured)
+        })
+    }
+
     /// Takes a move off its disk if that would end clearly above the limit. Returns whether it did.
     pub(crate) fn shed(&mut self, moved: &ReplicaMove, partition: &SurveyedPartition) -> bool {
         let Some(load) = self.brokers.get_mut(&moved.to) else { return false };
-        let copy = partition.copy_on(moved.to);
-        let index = copy.map(|copy| copy.disk).or_else(|| load.disk_at(&moved.log_dir));
+        let index = load.disk_of(moved, partition);
         let mut disks = load.broker.disks.iter().zip(&mut load.incoming);
         let Some((disk, incoming)) = index.and_then(|index| disks.nth(index)) else { return false };
         let ceiling = Ceiling { percent: self.ceiling.percent + OVERRUN_PERCENT, ..self.ceiling };

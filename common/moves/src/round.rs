@@ -22,7 +22,7 @@ use crate::obstacles::Obstacle;
 use crate::queue::Queue;
 use crate::requests::{HealingCheck, PlanProgress};
 use crate::stalls::Stalls;
-use crate::survey::{Availability, Survey, SurveyedPartition};
+use crate::survey::{Survey, SurveyedPartition};
 use crate::{balance, drain};
 
 /// `plans` and `reassignments` must be written atomically.
@@ -140,7 +140,7 @@ impl<'a> Decision<'a> {
     ) {
         for moved in std::mem::take(&mut self.round.plans.moves).into_iter().rev() {
             let Some(partition) = self.survey.partition(moved.partition) else { continue };
-            let is_up = self.survey.broker(moved.to).availability == Availability::Up;
+            let is_up = loads.can_receive(&moved, partition);
             let is_stalled = self.is_stalled(&moved);
             // No filling or relief takes such a partition again.
             let is_lost = |id: &BrokerId| emptied.contains(id) && !partition.complete.contains(id);
@@ -151,7 +151,7 @@ impl<'a> Decision<'a> {
             } else if emptied.contains(&moved.to) {
                 Some("the new broker is being drained or replaced")
             } else if !is_up && self.stalls.idle_ms(&moved) >= STALL_MS {
-                Some("the new broker is not available")
+                Some("the new broker or its disk is not available")
             } else if is_stalled
                 && matches!(moved.goal, Goal::Fill(_) | Goal::Relieve(_))
                 && moved.replicas_before().iter().any(is_lost)

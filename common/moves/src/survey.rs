@@ -35,6 +35,11 @@ impl SurveyedBroker {
         self.availability == Availability::Up && !self.is_cordoned
     }
 
+    /// Whether it would take replicas on a disk whose size is unknown.
+    pub(crate) fn has_unknown_room(&self) -> bool {
+        !self.is_cordoned && self.unmeasured_disks().any(|disk| !disk.is_cordoned)
+    }
+
     /// Those that are stalled, for example. An offline one shows in the availability instead.
     pub(crate) fn unmeasured_disks(&self) -> impl Iterator<Item = &Disk> {
         self.disks

@@ -83,6 +83,11 @@ impl Site {
             partition.replicas.clone_from(&moved.replicas);
             (partition.adding, partition.removing) = (vec![moved.to], vec![moved.from]);
         }
+        for (moved, _) in &round.reverted {
+            let partition = &mut self.survey.partitions[moved.partition.1 as usize];
+            partition.replicas = moved.replicas_before();
+            (partition.adding, partition.removing) = (Vec::new(), Vec::new());
+        }
         self.plans = round.plans.clone();
         round
     }

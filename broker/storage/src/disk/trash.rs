@@ -13,7 +13,7 @@ mod manifest;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, Instant};
 
 use ottla_common::types::{TopicId, TopicPartition};
@@ -40,7 +40,7 @@ const SPARE_LABELS: [&str; 2] = ["reassigned", "duplicate"];
 /// How long the logs of a topic that is about to be restored are safe from removal.
 const PIN_TIME: Duration = Duration::from_secs(60);
 
-/// Metrics and `why` must answer while a disk hangs.
+/// Metrics, `why` and the controller need an answer while a disk hangs.
 const SIZE_TIMEOUT: Duration = Duration::from_millis(500);
 
 #[derive(Debug)]
@@ -52,8 +52,8 @@ pub struct Trash {
     retention_ms: AtomicI64,
     /// The wall time of the last housekeeping, which dates new entries.
     now_ms: AtomicI64,
-    /// The last result of [`Self::size_bytes`].
-    known_bytes: AtomicU64,
+    /// The last result of [`Self::sizes`].
+    known_sizes: Mutex<Sizes>,
     state: Mutex<TrashState>,
 }
 
@@ -66,9 +66,19 @@ struct TrashState {
 }
 
 impl TrashState {
-    fn bytes(&self) -> u64 {
-        self.entries.values().map(|entry| entry.bytes).sum()
+    fn sizes(&self) -> Sizes {
+        let spare = self.entries.values().filter(|entry| entry.is_spare);
+        Sizes {
+            bytes: self.entries.values().map(|entry| entry.bytes).sum(),
+            spare_bytes: spare.map(|entry| entry.bytes).sum(),
+        }
     }
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Sizes {
+    bytes: u64,
+    spare_bytes: u64,
 }
 
 #[derive(Debug, Default)]
@@ -120,7 +130,7 @@ impl Trash {
             dir: dir.to_owned(),
             path,
             retention_ms: AtomicI64::new(DEFAULT_RETENTION_MS),
-            known_bytes: AtomicU64::new(state.bytes()),
+            known_sizes: Mutex::new(state.sizes()),
             now_ms: AtomicI64::new(0),
             state: Mutex::new(state),
         }
@@ -130,18 +140,22 @@ impl Trash {
         &self.path
     }
 
-    /// The bytes of records in it. While a change waits for the disk, the last known number.
-    pub fn size_bytes(&self) -> u64 {
+    /// While a change waits for the disk, the last known ones.
+    fn sizes(&self) -> Sizes {
         if let Some(state) = self.state.try_lock_for(SIZE_TIMEOUT) {
-            self.known_bytes.store(state.bytes(), Ordering::Relaxed);
+            *self.known_sizes.lock() = state.sizes();
         }
-        self.known_bytes.load(Ordering::Relaxed)
+        *self.known_sizes.lock()
+    }
+
+    /// The bytes of records in it.
+    pub fn size_bytes(&self) -> u64 {
+        self.sizes().bytes
     }
 
     /// The bytes of the copies whose partitions are served from other logs.
     pub(crate) fn spare_bytes(&self) -> u64 {
-        let state = self.state.lock();
-        state.entries.values().filter(|entry| entry.is_spare).map(|entry| entry.bytes).sum()
+        self.sizes().spare_bytes
     }
 
     pub(super) fn dir(&self) -> &Path {
@@ -430,6 +444,6 @@ mod tests {
         trash.state.lock().entries.insert(PathBuf::new(), Entry { bytes: 7, ..Entry::default() });
         assert_eq!(trash.size_bytes(), 7);
         let _waiting = trash.state.lock();
-        assert_eq!(trash.size_bytes(), 7);
+        assert_eq!((trash.size_bytes(), trash.spare_bytes()), (7, 0));
     }
 }

@@ -138,9 +138,8 @@ impl<'a> Fills<'a> {
         queue: &Queue<'a>,
     ) -> Choice<'a> {
         let (to, mut choice) = (receiver.id, Choice::default());
-        let is_measured = self.survey.broker(to).unmeasured_disks().next().is_none();
-        let own_obstacle =
-            (!self.open.contains(&to) || !is_measured).then_some(Obstacle::Awaited(to));
+        let is_awaited = !self.open.contains(&to) || self.survey.broker(to).has_unknown_room();
+        let own_obstacle = is_awaited.then_some(Obstacle::Awaited(to));
         if let Some(obstacle) = self.obstacle.clone().or(own_obstacle) {
             choice.obstacles.add_general(obstacle);
             return choice;

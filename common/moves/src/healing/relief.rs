@@ -146,6 +146,8 @@ impl<'a> Reliefs<'a> {
         if has_moves || full.excess(self.limit) <= 0 || is_negligible {
             return;
         }
+        let mut unknown = open.clone();
+        unknown.retain(|id| self.survey.broker(*id).has_unknown_room());
         let obstacles = &mut queue.of(goal).obstacles;
         for (obstacle, partition) in held {
             let could_take =
@@ -153,7 +155,10 @@ impl<'a> Reliefs<'a> {
             let obstacle = match (open.iter().find(could_take), obstacle) {
                 (None, _) => Obstacle::NoReceiver(self.survey.rack(from).map(Into::into)),
                 (Some(_), Some(obstacle)) => obstacle,
-                (Some(_), None) => Obstacle::OthersFull(self.target),
+                (Some(_), None) => unknown
+                    .iter()
+                    .find(could_take)
+                    .map_or(Obstacle::OthersFull(self.target), |to| Obstacle::Awaited(*to)),
             };
             obstacles.add(obstacle, partition);
         }

@@ -68,6 +68,11 @@ impl Site {
         disk.log_bytes = log_bytes;
     }
 
+    fn stall_disk(&mut self, id: i32) {
+        let disk = &mut self.broker(id).disks[0];
+        (disk.total_bytes, disk.free_bytes) = (0, 0);
+    }
+
     fn count_on(&self, id: i32, positions: usize) -> usize {
         let partitions = self.survey.partitions.iter();
         let replicas = partitions.flat_map(|partition| partition.replicas.iter().take(positions));
@@ -279,15 +284,39 @@ fn time_does_not_count_while_the_metadata_suspends_healing() {
 }
 
 #[test]
-fn a_disk_of_unknown_size_reverts_no_move_and_ends_no_plan() {
+fn a_short_stall_of_a_disk_reverts_no_move_and_ends_no_plan() {
     for (on_second, percent, stalled) in [(40, 82, 1), (0, 50, 2)] {
         let mut site = Site::healing("aa", &[vec![&[1][..]; 40], vec![&[2]; on_second]].concat());
         site.use_disk(1, percent);
         site.wait(10);
-        let disk = &mut site.broker(stalled).disks[0];
-        (disk.total_bytes, disk.free_bytes) = (0, 0);
+        site.stall_disk(stalled);
         assert!(site.round().healing.notes.concat().ends_with("does not report its size"));
         assert_eq!(site.finish(), 2);
         assert!(!site.plans.is_idle());
+    }
+}
+
+#[test]
+fn a_replacement_leaves_a_disk_that_stays_stalled() {
+    let mut site = Site::healing("aaaa", &[&[1, 4]]);
+    site.kill(4);
+    assert_eq!(site.wait(30).plans.moves[0].to, BrokerId(2));
+    site.stall_disk(2);
+    for now_ms in [0, MINUTE_MS] {
+        site.stalls.observe(&site.survey, &site.plans.moves, now_ms);
+    }
+    assert_eq!(site.next_replicas(), [ids(&[1, 4])]);
+    assert_eq!(site.next_replicas(), [ids(&[1, 3])]);
+}
+
+#[test]
+fn a_stalled_disk_is_not_called_full() {
+    let mut site = Site::healing("aa", &[[&[1][..]; 40], [&[2][..]; 40]].concat());
+    site.use_disk(1, 82);
+    site.stall_disk(2);
+    let relief = site.round().healing.proposals[0].progress.obstacles.concat();
+    let balance = crate::balance::plan(&site.survey, &site.plans).unwrap_err();
+    for text in [relief, balance, site.drain(1).unwrap_err()] {
+        assert!(text.contains("has a disk that does not report its size"), "{text}");
     }
 }
