@@ -420,10 +420,14 @@ impl ReplicaManager {
             };
             // Stands for a folder that was gone because its topic had been deleted.
             let is_placeholder = || log.topic_id().is_none() && log.has_lost_all();
+            // A discard would hang, and with it the partitions on the other disks.
+            let is_stalled = log.dir().health().is_stalled();
             match (ownership(image, self.broker_id, name, log.topic_id()), placed.filter(is_recent))
             {
                 (Ownership::Assigned, _) => continue,
-                (Ownership::Moved, Some(placed)) => self.drop_reassigned(name, placed),
+                (Ownership::Moved, Some(placed)) if !is_stalled => {
+                    self.drop_reassigned(name, placed)
+                }
                 (Ownership::Deleted, _) => {
                     self.drop_topic(image, log.topic_id().unwrap_or_default())
                 }
@@ -556,7 +560,8 @@ impl ReplicaManager {
                     self.retire(&partition);
                     let earlier = before.and_then(|before| before.topic.partition(number));
                     let is_abandoned = |old| is_abandoned_copy(image, self.broker_id, old, placed);
-                    if !is_flawed && earlier.is_some_and(is_abandoned) {
+                    let may_drop = !is_flawed && !partition.log().is_stalled();
+                    if may_drop && earlier.is_some_and(is_abandoned) {
                         self.drop_reassigned(partition.topic_partition(), placed);
                     }
                     None

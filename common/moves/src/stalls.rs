@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use ottla_common::cluster_tree::{PartitionKey, ReplicaMove};
 use ottla_common::types::BrokerId;
 
-use crate::survey::Survey;
+use crate::survey::{Disk, Survey};
 
 #[derive(Clone, Copy, Debug)]
 struct LastChange {
-    /// `None` if the copy was not measured.
+    /// `None` if the copy or its disk was not measured, so that the time starts again with a fault.
     bytes: Option<i64>,
     at_ms: u64,
 }
@@ -26,7 +26,10 @@ impl Stalls {
     pub fn observe(&mut self, survey: &Survey, moves: &[ReplicaMove], now_ms: u64) {
         let copies = moves.iter().filter_map(|moved| {
             let key = (moved.partition, moved.to);
-            let bytes = survey.partition(moved.partition)?.copy_on(moved.to).map(|copy| copy.bytes);
+            let disks = &survey.broker(moved.to).disks;
+            let bytes = (survey.partition(moved.partition)?.copy_on(moved.to))
+                .filter(|copy| disks.get(copy.disk).is_some_and(Disk::is_measured))
+                .map(|copy| copy.bytes);
             let same = self.copies.get(&key).filter(|last| last.bytes == bytes);
             Some((key, same.copied().unwrap_or(LastChange { bytes, at_ms: now_ms })))
         });

@@ -221,6 +221,34 @@ async fn one_frozen_disk_of_two_leaves_the_other_in_service() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_replica_that_leaves_a_stalled_disk_does_not_hold_up_its_broker() {
+    let site = Site::start(2).await;
+    let (parts, name) = (site.brokers.broker(1).parts(), TopicPartition::new(TOPIC, 0));
+    let logs = parts.replicas.logs().clone();
+    let injected = site.inject(Fault::SyncsHang, logs.log(&name).unwrap().dir().path().to_owned());
+    site.write(0).await;
+    site.until_handed_over().await;
+    let assign = async |replicas: [i32; 2]| {
+        let moved = [(name.clone(), Some(replicas.map(BrokerId).to_vec()))].into();
+        site.admin.alter_partition_reassignments(&moved).await.unwrap().remove(0).1.unwrap();
+    };
+    assign([2, 3]).await;
+    site.until("all brokers have applied the move", |placed| placed.replicas.len() == 2).await;
+    site.write(1).await;
+    assert!(logs.any_log(&name).is_some());
+    drop(injected);
+    let discarded = async {
+        // A change of the topic makes the broker retry before its next reminder.
+        while logs.any_log(&name).is_some() {
+            assign([3, 2]).await;
+            assign([2, 3]).await;
+        }
+    };
+    tokio::time::timeout(TIMEOUT, discarded).await.unwrap();
+    site.brokers.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn nothing_moves_while_all_disks_hang() {
     let site = Site::start(1).await;
     let image = &site.brokers.broker(2).parts().image;

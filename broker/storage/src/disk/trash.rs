@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, Instant};
 
 use ottla_common::types::{TopicId, TopicPartition};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use tracing::{info, warn};
 
 use super::files::FileSystem;
@@ -52,7 +52,7 @@ pub struct Trash {
     retention_ms: AtomicI64,
     /// The wall time of the last housekeeping, which dates new entries.
     now_ms: AtomicI64,
-    /// The last result of [`Self::sizes`].
+    /// For [`Self::sizes`], while `state` is locked.
     known_sizes: Mutex<Sizes>,
     state: Mutex<TrashState>,
 }
@@ -138,6 +138,13 @@ impl Trash {
 
     pub fn path(&self) -> &Path {
         &self.path
+    }
+
+    /// For a change that holds the lock during calls to the disk.
+    fn lock_for_disk(&self) -> MutexGuard<'_, TrashState> {
+        let state = self.state.lock();
+        *self.known_sizes.lock() = state.sizes();
+        state
     }
 
     /// While a change waits for the disk, the last known ones.
@@ -252,7 +259,7 @@ impl Trash {
 
     /// The checkpoint files name no log of the trash any more.
     pub(crate) fn settle(&self) -> io::Result<()> {
-        let mut state = self.state.lock();
+        let mut state = self.lock_for_disk();
         for (folder, entry) in state.entries.iter_mut().filter(|(_, entry)| entry.is_unsettled) {
             self.file_system.remove(&folder.join(UNSETTLED_FILE))?;
             entry.is_unsettled = false;
@@ -293,7 +300,7 @@ impl Trash {
         note: impl FnOnce() -> io::Result<()>,
     ) -> io::Result<()> {
         let folders: BTreeSet<&PathBuf> = logs.iter().map(|found| &found.entry).collect();
-        let mut state = self.state.lock();
+        let mut state = self.lock_for_disk();
         for folder in &folders {
             self.file_system.open(&folder.join(UNSETTLED_FILE))?;
             self.file_system.sync_folder(folder)?;
@@ -442,8 +449,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let trash = Trash::open(&FileSystem::default(), dir.path());
         trash.state.lock().entries.insert(PathBuf::new(), Entry { bytes: 7, ..Entry::default() });
-        assert_eq!(trash.size_bytes(), 7);
-        let _waiting = trash.state.lock();
+        let _waiting = trash.lock_for_disk();
         assert_eq!((trash.size_bytes(), trash.spare_bytes()), (7, 0));
     }
 }

@@ -301,10 +301,12 @@ fn a_replacement_leaves_a_disk_that_stays_stalled() {
     let mut site = Site::healing("aaaa", &[&[1, 4]]);
     site.kill(4);
     assert_eq!(site.wait(30).plans.moves[0].to, BrokerId(2));
+    site.survey.partitions[0].logs.push(MeasuredLog { broker: BrokerId(2), disk: 0, bytes: 1 });
+    site.stalls.observe(&site.survey, &site.plans.moves, 0);
     site.stall_disk(2);
-    for now_ms in [0, MINUTE_MS] {
-        site.stalls.observe(&site.survey, &site.plans.moves, now_ms);
-    }
+    site.stalls.observe(&site.survey, &site.plans.moves, MINUTE_MS);
+    assert!(site.next_replicas().is_empty());
+    site.stalls.observe(&site.survey, &site.plans.moves, 2 * MINUTE_MS);
     assert_eq!(site.next_replicas(), [ids(&[1, 4])]);
     assert_eq!(site.next_replicas(), [ids(&[1, 3])]);
 }

@@ -33,7 +33,7 @@ pub(super) fn update(
                    the broker and remove the folders";
     report(problems, "metadata/unknown", unknown, unserved.unknown.iter().map(ToString::to_string));
     let unassigned = "logs of these topics are no longer assigned to this broker, and are kept \
-                      until all assigned replicas are in sync";
+                      until all assigned replicas are in sync, and while their disk is stalled";
     let names = unserved.unassigned.iter().map(ToString::to_string);
     report(problems, "metadata/unassigned", unassigned, names);
     let reasons =
