@@ -64,6 +64,7 @@ const TYPE_FOLDERS: &[&str] = &[
     "broker/groups/src/",
     "broker/metadata/src/",
     "broker/registry/src/",
+    "broker/retention/src/",
     "broker/share/src/",
     "broker/storage/src/",
     "broker/src/",

@@ -6,8 +6,8 @@
 //! bottom up: `error`, `history`, `metrics`, `network` (bytes and frames only), `security`,
 //! `peers`, `quotas`, `replication`, `sampling`, `internal_topics`, `controller`, `admin`,
 //! `groups`; side by side `transactions`, `share` and `schemas`; `mirror`, `tiering`, `telemetry`,
-//! `mover`, `handlers`, `monitoring`; then `broker`, which starts all parts, and `serve`, the
-//! server's command line.
+//! `mover`, `lag`, `handlers`, `monitoring`; then `broker`, which starts all parts, and `serve`,
+//! the server's command line.
 
 pub mod admin;
 pub mod broker;
@@ -17,6 +17,7 @@ mod groups;
 pub mod handlers;
 mod history;
 pub mod internal_topics;
+mod lag;
 mod metrics;
 pub mod mirror;
 mod monitoring;

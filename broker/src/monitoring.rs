@@ -2,22 +2,20 @@
 //! [`ottla_common::http::monitoring`]. Names begin with `ottla_broker_`, `ottla_mirror_` or
 //! `process_`; times are in seconds, sizes in bytes.
 //!
-//! They include the lag of each consumer group that this broker coordinates, for partitions that it
-//! replicates. The number of series per partition and group is bounded by
-//! [`limits`](ottla_metadata::limits); `series_left_out` counts the omitted ones. The `clients`
-//! module adds the metrics that clients push.
+//! `metrics.series.max` bounds the series of partitions and of groups, and `series_left_out` counts
+//! the omitted ones. The `clients` module adds the metrics that clients push.
 
 mod bucket;
 mod clients;
 mod disks;
 mod groups;
 mod impairments;
+mod lags;
 mod mirrors;
 mod server;
 mod share;
 mod transactions;
 mod troubles;
-mod unread;
 mod usage;
 
 use std::fmt;
@@ -32,7 +30,6 @@ use ottla_common::process::process_metrics::ProcessMetrics;
 use ottla_common::protected_mode::ProtectedMode;
 use ottla_common::tasks;
 use ottla_common::types::{BrokerEpoch, TopicPartition};
-use ottla_metadata::limits::{METRICS_GROUP_SERIES_MAX, METRICS_PARTITION_SERIES_MAX};
 use ottla_protocol::ApiKey;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet, text};
@@ -46,6 +43,7 @@ use crate::network::memory::MemoryBudget;
 use crate::replication::partition::leading::Leading;
 use crate::telemetry::clients::TelemetryFigures;
 use groups::GroupFigures;
+use lags::LagFigures;
 pub(crate) use server::start;
 pub(crate) use troubles::CoordinatorSurvey;
 use usage::UsageFigures;
@@ -115,6 +113,10 @@ impl Pages for BrokerPages {
         Ok(text)
     }
 
+    fn refresh_metrics(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.parts.lag.refresh())
+    }
+
     fn disk_metrics(&self) -> Option<String> {
         disks::alone(&self.parts)
     }
@@ -160,6 +162,7 @@ impl Pages for BrokerPages {
             .chain(silence)
             .chain(self.coordinators.warnings())
             .chain(problems)
+            .chain(lags::warnings(&self.parts.lag.report()))
             .chain(self.parts.audit.as_ref().and_then(ottla_common::audit::AuditLog::problem))
             .chain(self.protected_mode.warning())
             .collect()
@@ -194,14 +197,7 @@ struct PartitionFigures {
     log_start_offset: i64,
     last_stable_offset_lag: i64,
     size_bytes: u64,
-}
-
-#[derive(Debug)]
-struct Lag {
-    group: Arc<str>,
-    partition: TopicPartition,
-    committed_offset: i64,
-    lag: i64,
+    is_leader: bool,
 }
 
 /// A snapshot of all metrics.
@@ -212,7 +208,7 @@ struct Figures {
     requests: Vec<(&'static str, Durations)>,
     transaction_verifications: Durations,
     partitions: Vec<PartitionFigures>,
-    lags: Vec<Lag>,
+    lags: LagFigures,
     groups: GroupFigures,
     usage: UsageFigures,
     telemetry: TelemetryFigures,
@@ -223,13 +219,12 @@ impl Figures {
         let parts = &pages.parts;
         let metrics = &parts.metrics;
         let mut partitions = partitions(parts);
-        let mut lags = lags(parts);
-        let left_out = partitions.len().saturating_sub(METRICS_PARTITION_SERIES_MAX)
-            + lags.len().saturating_sub(METRICS_GROUP_SERIES_MAX);
-        partitions.truncate(METRICS_PARTITION_SERIES_MAX);
-        lags.truncate(METRICS_GROUP_SERIES_MAX);
+        let series_max = parts.dynamic.at(&parts.image.load()).config.metrics_series_max as usize;
+        let lags = LagFigures::of(&parts.lag.report(), series_max);
+        let left_out = partitions.len().saturating_sub(series_max) + lags.left_out;
+        partitions.truncate(series_max);
         let mut gauges = gauges(pages);
-        gauges.extend(disks::gauges(parts));
+        gauges.extend(disks::gauges(parts, false));
         gauges.extend(impairments::gauges(parts));
         gauges.extend(transactions::gauges(parts));
         gauges.extend(share::gauges(parts));
@@ -407,30 +402,12 @@ fn partitions(parts: &Parts) -> Vec<PartitionFigures> {
                 partition.high_watermark().saturating_sub(last_stable_offset)
             },
             size_bytes: partition.log().figures().size_bytes(),
+            is_leader: partition.is_leader(),
         })
         .collect();
-    // Every scrape then omits the same partitions if there are too many.
-    figures.sort_by(|one, other| one.name.cmp(&other.name));
+    // If there are too many, every scrape omits the same: empty logs first, then followers.
+    figures.sort_by_cached_key(|of| (of.size_bytes == 0, !of.is_leader, of.name.clone()));
     figures
-}
-
-fn lags(parts: &Parts) -> Vec<Lag> {
-    let (image, mut lags) = (parts.image.load(), Vec::new());
-    // A shard is a partition of `__consumer_offsets` that this broker leads; its state machine
-    // holds the groups of that partition.
-    for shard in parts.groups.partitions() {
-        let committed = parts.groups.read(shard, |machine| machine.committed_offsets(&image));
-        let Ok(committed) = committed else { continue };
-        // A busy shard nearly always has records that wait for replicas, and a metric may be early.
-        for (group, partition, committed_offset) in committed.skip_commit() {
-            let held = parts.replicas.partition(&partition.topic, partition.partition);
-            let Ok(held) = held else { continue };
-            let is_shown = lags.len() < METRICS_GROUP_SERIES_MAX;
-            let lag = if is_shown { unread::unread_records(&held, committed_offset) } else { 0 };
-            lags.push(Lag { group, partition, committed_offset, lag });
-        }
-    }
-    lags
 }
 
 impl Collector for Figures {
@@ -454,7 +431,7 @@ impl Collector for Figures {
         let verifications = encoder.encode_descriptor(name, help, None, MetricType::Histogram)?;
         encode_durations(verifications, &self.transaction_verifications)?;
         self.encode_partitions(&mut encoder)?;
-        self.encode_lags(&mut encoder)?;
+        self.lags.encode(&mut encoder)?;
         self.groups.encode(&mut encoder)?;
         self.usage.encode(&mut encoder)?;
         clients::encode(&self.telemetry, &mut encoder)
@@ -477,23 +454,6 @@ impl Figures {
             for partition in &self.partitions {
                 let labels = labels_of(&partition.name);
                 family.encode_family(&labels)?.encode_gauge(&figure(partition))?;
-            }
-        }
-        Ok(())
-    }
-
-    fn encode_lags(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
-        type LagFigure = fn(&Lag) -> f64;
-        let figures: [(&str, &str, LagFigure); 2] = [
-            ("consumer_group_lag", "Records after the committed offset", |l| l.lag as f64),
-            ("consumer_group_offset", "Committed offset", |l| l.committed_offset as f64),
-        ];
-        for (name, help, figure) in figures {
-            let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
-            for lag in &self.lags {
-                let [topic, partition] = labels_of(&lag.partition);
-                let labels = [("group", lag.group.to_string()), topic, partition];
-                family.encode_family(&labels)?.encode_gauge(&figure(lag))?;
             }
         }
         Ok(())

@@ -99,6 +99,39 @@ groups:
           severity: warning
         annotations:
           summary: "Group {{ $labels.group }} has unread records of {{ $labels.topic }} and commits nothing"
+      - alert: OttlaGroupNearRetention
+        expr: max by (group, topic) (ottla_broker_group_partitions_at_risk) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Retention will soon delete records of {{ $labels.topic }} that group {{ $labels.group }} has not read"
+      - alert: OttlaGroupLostRecords
+        expr: max by (group, topic) (ottla_broker_group_lost_offsets and ottla_broker_group_loss_age_seconds < 3600)
+        labels:
+          severity: critical
+        annotations:
+          summary: "Group {{ $labels.group }} has lost {{ $value | humanize }} unread offsets of {{ $labels.topic }} to retention"
+      - alert: OttlaLagUnknown
+        expr: ottla_broker_unknown_lags > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} cannot check {{ $value }} offsets of its groups for lag or loss"
+      - alert: OttlaSeriesLeftOut
+        expr: ottla_broker_series_left_out > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} omits or sums up {{ $value }} series beyond metrics.series.max"
+      - alert: OttlaMetricsIncomplete
+        expr: avg_over_time(ottla_broker_metrics_incomplete[5m]) > 0.1
+        labels:
+          severity: warning
+        annotations:
+          summary: "A slow disk keeps most metrics of {{ $labels.instance }} from Prometheus, so other alerts may not fire"
       - alert: OttlaOpenFilesNearLimit
         # From 60 % on, a broker may be refusing clients.
         expr: process_open_fds{job=~"ottla-.*"} / process_max_fds > 0.6

@@ -4,3 +4,4 @@ mod dynamic_configs;
 mod health_page;
 mod monitoring;
 mod quotas;
+mod retention;

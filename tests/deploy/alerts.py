@@ -42,7 +42,8 @@ class WatchedCluster(Cluster):
 
     def broker_settings(self, node):
         return {**super().broker_settings(node), "http.listen": self.network.address("broker", node, HTTP_PORT),
-                "offsets.topic.num.partitions": 3, "bucket.url": self.bucket, "bucket.backup.password": "of a test"}
+                "offsets.topic.num.partitions": 3, "bucket.url": self.bucket, "bucket.backup.password": "of a test",
+                "log.retention.check.interval.ms": 1000}
 
     def client(self, *command, text=""):
         subprocess.run([f"{self.binaries}/ottla", *command, "-b", self.bootstrap(), *self.login], input=text,
@@ -106,6 +107,8 @@ def check_dashboards(prometheus, cause_error):
         with open(path) as file:
             queries += [target["expr"] for panel in json.load(file)["panels"] for target in panel["targets"]]
     named = set(re.findall(r"\b(?:ottla|process)_\w+", " ".join([prometheus.rules, *queries])))
+    # These have series only while their alerts fire.
+    named -= {f"ottla_broker_group_{name}" for name in ("lost_offsets", "loss_age_seconds", "partitions_at_risk")}
     missing = named
 
     def are_exposed():
@@ -147,9 +150,26 @@ def stalled_group(cluster):
     cluster.client("consume", "orders", "--group", "billing", "--exit-at-end")
 
 
+def overtaken_group(cluster):
+    cluster.retry("topics", "create", "expiring", "-p", "1", "-r", "3", "--config", "retention.ms=10d")
+    cluster.client("produce", "expiring", "--timestamp", "9d", text="old\n" * 3)
+    cluster.client("groups", "reset", "late", "--topic", "expiring", "--to", "earliest", "--execute")
+    yield {"OttlaGroupNearRetention"}
+    cluster.client("configs", "set", "topic", "expiring", "retention.ms=1d")
+    yield {"OttlaGroupLostRecords"}
+    cluster.client("groups", "delete", "late")
+
+
+def too_many_series(cluster):
+    cluster.client("configs", "set", "broker", "default", "metrics.series.max=2")
+    yield {"OttlaSeriesLeftOut"}
+    cluster.client("configs", "unset", "broker", "default", "metrics.series.max")
+
+
 def dead_broker(cluster):
+    cluster.client("groups", "reset", "billing", "--topic", "unreplicated", "--to", "latest", "--execute")
     cluster.brokers[3].kill()
-    yield {"OttlaServerDown", "OttlaUnderReplicated", "OttlaBelowMinIsr", "OttlaOfflinePartitions"}
+    yield {"OttlaServerDown", "OttlaUnderReplicated", "OttlaBelowMinIsr", "OttlaOfflinePartitions", "OttlaLagUnknown"}
     cluster.brokers[3].start()
 
 
@@ -184,10 +204,10 @@ def dead_coordinator(cluster):
 
 
 @contextlib.contextmanager
-def late_syncs(server, delay_s):
-    """Holds up every sync of a server."""
-    command = ["strace", "--follow-forks", f"--attach={server.process.pid}", f"--output={os.devnull}", "--trace=/sync",
-               f"--inject=/sync:delay_enter={delay_s}s"]
+def late_syncs(server, delay_s, calls="sync"):
+    """Holds up every sync of a server, or the system calls that match a pattern."""
+    command = ["strace", "--follow-forks", f"--attach={server.process.pid}", f"--output={os.devnull}", f"--trace=/{calls}",
+               f"--inject=/{calls}:delay_enter={delay_s}s"]
     with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as tracer:
         try:
             said = tracer.stderr.readline()
@@ -215,6 +235,12 @@ def hung_disk(cluster):
     with late_syncs(cluster.brokers[2], 3600):
         cluster.client("produce", "scratch", text="hung\n")
         yield {"OttlaDiskHung"}
+
+
+def hung_file_system(cluster):
+    with late_syncs(cluster.brokers[2], 3600, calls="sync|statfs"):
+        cluster.client("produce", "scratch", text="hung\n")
+        yield {"OttlaMetricsIncomplete"}
 
 
 def full_disk(cluster):
@@ -286,7 +312,7 @@ def lost_bucket(cluster):
 
 FAULTS = [stalled_group, dead_broker, unclean_election, no_majority, dead_coordinator, stalled_coordinator, slow_disk,
           hung_disk, full_disk, filling_disk, few_files, expiring_certificate, throttled_mirror, recreated_source_topic,
-          dead_source, lost_bucket]
+          dead_source, lost_bucket, overtaken_group, too_many_series, hung_file_system]
 
 
 def start_cluster(binaries, base, stack):

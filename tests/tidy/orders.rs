@@ -77,7 +77,9 @@ const OPERATIONS: Order = &[
     ("registry", &["error"]),
     ("topics", &["error"]),
     ("users", &["error"]),
-    ("lag", &["record_offsets"]),
+    ("losses", &["history"]),
+    ("size_limit", &["history"]),
+    ("lag", &["history", "record_offsets"]),
     ("offset_reset", &["lag"]),
     ("connect", &["lag", "registry"]),
     ("mirror", &["history"]),
@@ -92,7 +94,7 @@ const OPERATIONS: Order = &[
     ("balance", &["drain"]),
     ("replication_factor", &["balance"]),
     ("status", &["drain"]),
-    ("health", &["history", "status"]),
+    ("health", &["losses", "status"]),
     ("why", &["bucket", "healing", "health", "lag", "mirror", "registry"]),
 ];
 
@@ -195,9 +197,10 @@ const BROKER: Order = &[
     ("mirror", &["admin", "groups", "share"]),
     ("tiering", &["controller", "replication"]),
     ("mover", &["admin", "replication"]),
+    ("lag", &["groups", "share"]),
     (
         "handlers",
-        &["mirror", "mover", "schemas", "search", "share", "telemetry", "tiering", "transactions"],
+        &["lag", "mirror", "mover", "schemas", "search", "telemetry", "tiering", "transactions"],
     ),
     ("monitoring", &["handlers"]),
     ("broker", &["monitoring"]),
@@ -236,8 +239,12 @@ const CLI: Order = &[
     ("offsets_file", &["files"]),
     ("partitions", &[]),
     ("secrets", &[]),
+    ("size_limit", &[]),
     ("spec", &["acl_flags"]),
-    ("commands", &["acl_flags", "keyboard", "offsets_file", "partitions", "secrets", "spec"]),
+    (
+        "commands",
+        &["acl_flags", "keyboard", "offsets_file", "partitions", "secrets", "size_limit", "spec"],
+    ),
     ("container", &["commands"]),
     ("kafka_tools", &["commands"]),
 ];

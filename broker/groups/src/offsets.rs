@@ -10,6 +10,7 @@ use ottla_common::types::TopicId;
 use ottla_metadata::image::MetadataImage;
 use ottla_protocol::additions::COPIED_TAG;
 use ottla_protocol::messages::records::offset_commit::{OffsetCommitKey, OffsetCommitValue};
+use ottla_retention::position::FirstCommit;
 
 use ottla_machine::{LogPosition, Producer};
 
@@ -30,6 +31,8 @@ pub struct CommittedOffset {
     /// Whether a mirror has copied it. `None` if its topic was no mirror at the commit, or if its
     /// record cannot tell.
     pub is_copied: Option<bool>,
+    /// Not stored, and used only to find losses.
+    pub(crate) first: FirstCommit,
     /// The offset of its record in `__consumer_offsets`. Decides which of two commits is later.
     record_offset: i64,
 }
@@ -45,6 +48,11 @@ impl CommittedOffset {
             expires_at_ms: Some(value.expire_timestamp).filter(|at_ms| *at_ms != -1),
             topic_id: value.topic_id,
             is_copied: mark.map(|mark| mark.data.first() == Some(&1)),
+            first: FirstCommit {
+                offset: value.offset,
+                at_ms: value.commit_timestamp,
+                is_loaded: false,
+            },
             record_offset,
         }
     }
@@ -87,7 +95,7 @@ pub(crate) struct GroupOffsets {
 
 /// A partition whose offset a group commits.
 #[derive(Clone, Copy, Debug)]
-struct GroupPartition<'a> {
+struct OffsetKey<'a> {
     group: &'a str,
     topic: &'a str,
     partition: i32,
@@ -101,11 +109,11 @@ impl GroupOffsets {
         value: Option<&OffsetCommitValue>,
         position: LogPosition,
     ) {
-        let at = GroupPartition { group: &key.group, topic: &key.topic, partition: key.partition };
+        let at = OffsetKey { group: &key.group, topic: &key.topic, partition: key.partition };
         let Some(value) = value else { return self.delete(at) };
         let offset = CommittedOffset::new(value, position.offset);
         let Some(producer) = position.transaction else {
-            return insert(&mut self.committed, at, offset);
+            return self.commit(at, offset);
         };
         insert(self.pending.entry(producer.id).or_default(), at, offset);
         let mut producers = remove(&mut self.producers, at).unwrap_or_default();
@@ -113,8 +121,27 @@ impl GroupOffsets {
         insert(&mut self.producers, at, producers);
     }
 
+    fn commit(&mut self, at: OffsetKey<'_>, mut offset: CommittedOffset) {
+        if let Some(known) = find(&self.committed, at)
+            && (0..=offset.offset).contains(&known.offset)
+            && known.topic_id == offset.topic_id
+        {
+            offset.first = known.first;
+        }
+        insert(&mut self.committed, at, offset);
+    }
+
+    /// Call it when the whole log has been replayed.
+    pub(crate) fn loaded(&mut self) {
+        let topics = self.committed.values_mut().flat_map(BTreeMap::values_mut);
+        for committed in topics.flat_map(BTreeMap::values_mut) {
+            let (offset, at_ms) = (committed.offset, committed.committed_at_ms);
+            committed.first = FirstCommit { offset, at_ms, is_loaded: true };
+        }
+    }
+
     /// Deletes an offset, and those in open transactions, whose end must not restore it.
-    fn delete(&mut self, at: GroupPartition<'_>) {
+    fn delete(&mut self, at: OffsetKey<'_>) {
         remove(&mut self.committed, at);
         for producer_id in remove(&mut self.producers, at).unwrap_or_default() {
             let Some(groups) = self.pending.get_mut(&producer_id) else { continue };
@@ -130,7 +157,7 @@ impl GroupOffsets {
         for (group, topics) in self.pending.remove(&producer.id).unwrap_or_default() {
             for (topic, partitions) in topics {
                 for (partition, offset) in partitions {
-                    let at = GroupPartition { group: &group, topic: &topic, partition };
+                    let at = OffsetKey { group: &group, topic: &topic, partition };
                     let mut others = remove(&mut self.producers, at).unwrap_or_default();
                     others.remove(&producer.id);
                     if !others.is_empty() {
@@ -139,7 +166,7 @@ impl GroupOffsets {
                     // The later record in the log wins, whichever transaction ends first.
                     let known_at = find(&self.committed, at).map(|known| known.record_offset);
                     if is_committed && known_at < Some(offset.record_offset) {
-                        insert(&mut self.committed, at, offset);
+                        self.commit(at, offset);
                     }
                 }
             }
@@ -148,7 +175,7 @@ impl GroupOffsets {
 
     /// The committed offset.
     pub(crate) fn get(&self, group: &str, topic: &str, partition: i32) -> Option<&CommittedOffset> {
-        find(&self.committed, GroupPartition { group, topic, partition })
+        find(&self.committed, OffsetKey { group, topic, partition })
     }
 
     /// The committed offset and those in open transactions.
@@ -158,7 +185,7 @@ impl GroupOffsets {
         topic: &str,
         partition: i32,
     ) -> Vec<&CommittedOffset> {
-        let at = GroupPartition { group, topic, partition };
+        let at = OffsetKey { group, topic, partition };
         let producers = find(&self.producers, at).into_iter().flatten();
         let pending = producers.filter_map(|producer_id| find(self.pending.get(producer_id)?, at));
         find(&self.committed, at).into_iter().chain(pending).collect()
@@ -178,7 +205,7 @@ impl GroupOffsets {
 
     /// Whether an open transaction has an offset of this partition.
     pub(crate) fn is_pending(&self, group: &str, topic: &str, partition: i32) -> bool {
-        find(&self.producers, GroupPartition { group, topic, partition }).is_some()
+        find(&self.producers, OffsetKey { group, topic, partition }).is_some()
     }
 
     /// Whether an open transaction has an offset of this group.
@@ -202,11 +229,11 @@ fn partitions_of<V>(topics: Option<&ByTopic<V>>) -> impl Iterator<Item = (Arc<st
     topics.flat_map(|(topic, partitions)| partitions.keys().map(move |p| (topic.clone(), *p)))
 }
 
-fn find<'a, V>(groups: &'a ByGroup<V>, at: GroupPartition<'_>) -> Option<&'a V> {
+fn find<'a, V>(groups: &'a ByGroup<V>, at: OffsetKey<'_>) -> Option<&'a V> {
     groups.get(at.group)?.get(at.topic)?.get(&at.partition)
 }
 
-fn insert<V>(groups: &mut ByGroup<V>, at: GroupPartition<'_>, value: V) {
+fn insert<V>(groups: &mut ByGroup<V>, at: OffsetKey<'_>, value: V) {
     let topics = match groups.get_mut(at.group) {
         Some(topics) => topics,
         None => groups.entry(at.group.into()).or_default(),
@@ -218,7 +245,7 @@ fn insert<V>(groups: &mut ByGroup<V>, at: GroupPartition<'_>, value: V) {
     partitions.insert(at.partition, value);
 }
 
-fn remove<V>(groups: &mut ByGroup<V>, at: GroupPartition<'_>) -> Option<V> {
+fn remove<V>(groups: &mut ByGroup<V>, at: OffsetKey<'_>) -> Option<V> {
     let topics = groups.get_mut(at.group)?;
     let partitions = topics.get_mut(at.topic)?;
     let removed = partitions.remove(&at.partition);

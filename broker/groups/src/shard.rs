@@ -15,6 +15,7 @@ mod history;
 mod member_timers;
 mod migration;
 mod offset_requests;
+mod progress;
 mod reads;
 mod share;
 mod streams;
@@ -51,6 +52,7 @@ use ottla_machine::{LogPosition, Producer, Record, StateMachine, Ticket, TopicCh
 pub use super::offsets::CommittedOffset as StoredOffset;
 pub use group::Group;
 pub use offset_requests::{Commit, OffsetToCommit};
+pub use progress::GroupPartition;
 pub use reads::{DescribedGroup, DescribedMember, FetchedOffset, ListedGroup};
 
 /// A turn of the shard.
@@ -351,6 +353,7 @@ impl StateMachine for GroupShard {
 
     fn loaded(&mut self, turn: &mut GroupTurn) {
         self.is_loaded = true;
+        self.offsets.loaded();
         let groups: Vec<Arc<str>> = self.offsets.groups().cloned().collect();
         for id in groups {
             // The group's own record may have been deleted when the group expired.

@@ -203,9 +203,6 @@ pub const HTTP_CONNECTIONS_MAX: usize = 64;
 /// Connections to the schema registry. Each client keeps one or a few for a minute.
 pub const REGISTRY_CONNECTIONS_MAX: usize = 2048;
 
-/// Partitions with series of their own in the metrics.
-pub const METRICS_PARTITION_SERIES_MAX: usize = 10_000;
-
 /// Topics, and client IDs, whose traffic is counted by name. The rest is counted together.
 pub const METRICS_NAMES_MAX: usize = 10_000;
 
@@ -214,9 +211,6 @@ pub const METRICS_NAME_SIZE_MAX: usize = 256;
 
 /// After one to two of these periods without traffic, a name's counters are removed.
 pub const METRICS_IDLE_PERIOD: Duration = Duration::from_secs(3600);
-
-/// Series of consumer group lags, one per group and partition.
-pub const METRICS_GROUP_SERIES_MAX: usize = 10_000;
 
 /// Partitions of one topic. One multi creates all its nodes, and has to fit into one request to the
 /// coordinator.

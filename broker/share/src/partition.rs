@@ -56,6 +56,16 @@ pub struct Counts {
     pub overtaken: i64,
     /// Their delay header holds no time.
     pub invalid_times: i64,
+    pub deleted: Option<Deleted>,
+}
+
+/// Unfinished offsets that the log's start has passed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Deleted {
+    /// None of them lies before this offset.
+    pub first_offset: i64,
+    pub log_start_offset: i64,
+    pub count: i64,
 }
 
 /// The records that wait for their time.
@@ -111,22 +121,31 @@ impl SharePartition {
             self.fail_delivery(offsets, now);
         }
         self.spans.end_holds(now.wall_time_ms);
+        let first_offset = self.start_offset().max(self.log_start_offset);
         self.log_start_offset = self.log_start_offset.max(log_start_offset);
         if self.start_offset() < self.log_start_offset {
-            self.archive_deleted();
+            let (log_start_offset, count) = (self.log_start_offset, self.archive_deleted());
+            if count > 0 && first_offset < log_start_offset {
+                self.counts.deleted = Some(Deleted { first_offset, log_start_offset, count });
+            }
         }
     }
 
-    fn archive_deleted(&mut self) {
+    /// Returns how many offsets it has given up.
+    fn archive_deleted(&mut self) -> i64 {
         let last = self.log_start_offset - 1;
-        self.counts.overtaken += self.schedule.drop_before(self.log_start_offset);
+        let mut count = self.schedule.drop_before(self.log_start_offset);
+        self.counts.overtaken += count;
         self.spans.update(0..=last, |offsets, span| {
             if let Phase::Available { not_before_ms } = span.phase {
                 self.counts.overtaken += if not_before_ms > 0 { length(&offsets) } else { 0 };
+                count += length(&offsets);
                 span.phase = Phase::Finished(DeliveryState::Archived);
             }
         });
+        count += (self.log_start_offset - self.frontier).max(0);
         self.frontier = self.frontier.max(self.log_start_offset);
+        count
     }
 
     /// The time until [`SharePartition::advance`] changes something, or a delayed record is due.

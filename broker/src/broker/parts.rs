@@ -24,6 +24,7 @@ use crate::controller::producer_ids::ProducerIds;
 use crate::controller::repair::TreeRepair;
 use crate::error::Error;
 use crate::handlers::shared::context::{Parts, Services};
+use crate::lag::LagSources;
 use crate::mirror::{LocalBroker, Mirrors};
 use crate::mover::Mover;
 use crate::peers::{Dialler, Peers, Purpose};
@@ -173,6 +174,13 @@ fn start_tasks(parts: &Parts, background: &Shutdown) {
     let logs = parts.replicas.logs().clone();
     background.spawn(parts.searches.clone().index_keys(logs, background.clone()));
     background.spawn(marker_sender(parts).run(background.clone()));
+    let sources = LagSources {
+        image: parts.image.clone(),
+        groups: parts.groups.clone(),
+        share_state: parts.share.state.clone(),
+        peers: parts.peers.for_purpose(Purpose::Lag),
+    };
+    background.spawn(parts.lag.clone().run(sources, background.clone()));
     let (metrics, replicas) = (parts.metrics.clone(), parts.replicas.clone());
     background.spawn(sampling::run(metrics, replicas, parts.image.clone(), background.clone()));
 }

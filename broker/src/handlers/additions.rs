@@ -5,6 +5,7 @@ mod bucket;
 mod catch_up;
 mod copy;
 mod history;
+mod lag;
 mod mirror;
 mod mirror_peer;
 mod moves;
@@ -35,6 +36,7 @@ pub(super) fn describe_cluster(context: Context, request: DescribeClusterRequest
         Some(OwnRequest::Copy) => copy::handle(context, &request),
         Some(OwnRequest::Scrub) => scrub::handle(&context, &request),
         Some(OwnRequest::Moves) => moves::handle(context, &request),
+        Some(OwnRequest::Lag) => lag::handle(context, &request),
         Some(OwnRequest::History) => history::handle(context, request),
         Some(OwnRequest::Traffic) => traffic::handle(&context, &request),
         Some(OwnRequest::Bucket) => bucket::handle(&context, &request),

@@ -15,10 +15,13 @@ use crate::handlers::shared::context::Parts;
 /// syncs of 5 s the whole page still arrives, and Prometheus waits for 10 s.
 const HOLDS_UP_FROM_MS: u64 = 6_000;
 
-pub(super) fn gauges(parts: &Parts) -> [GaugeFigure; 4] {
+pub(super) fn gauges(parts: &Parts, are_alone: bool) -> [GaugeFigure; 5] {
     let dirs = parts.replicas.logs().dirs();
     let count = |is_meant: fn(&&Arc<LogDir>) -> bool| dirs.iter().filter(is_meant).count() as f64;
     [
+        ("metrics_incomplete", "Whether a slow disk has kept the other metrics off this page", {
+            f64::from(are_alone)
+        }),
         ("offline_log_dirs", "Log directories that have failed", {
             count(|dir| dir.offline_reason().is_some())
         }),
@@ -37,7 +40,7 @@ pub(super) fn alone(parts: &Parts) -> Option<String> {
     let dirs = parts.replicas.logs().dirs();
     dirs.iter().find(|dir| dir.waiting_ms() >= HOLDS_UP_FROM_MS)?;
     let (mut registry, mut page) = (Registry::with_prefix("ottla_broker"), String::new());
-    for (name, help, value) in gauges(parts) {
+    for (name, help, value) in gauges(parts, true) {
         registry.register(name, help, ConstGauge::new(value));
     }
     text::encode(&mut page, &registry).ok().map(|()| page)

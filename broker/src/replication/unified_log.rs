@@ -11,6 +11,7 @@ pub(crate) mod remote;
 pub(crate) mod remote_part;
 pub(super) mod stalls;
 mod start;
+mod start_history;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
@@ -21,6 +22,7 @@ use ottla_common::clock::wall_time_ms;
 use ottla_common::cluster_tree::RemoteLog;
 use ottla_common::types::{TopicId, TopicPartition};
 use ottla_metadata::config::topic::TieringConfig;
+use ottla_retention::start_history::StartHistory;
 use ottla_storage::dir::log_dirs::LogDir;
 use ottla_storage::error::StorageError;
 use ottla_storage::formats::leader_epochs::EpochEnd;
@@ -49,6 +51,9 @@ pub struct UnifiedLog {
     /// A log start offset that has to reach the pointer before the local log may take it.
     requested_start: AtomicI64,
     cut: Mutex<Option<MirrorCut>>,
+    start_history: Mutex<StartHistory>,
+    /// See [`UnifiedLog::set_remote_risk`].
+    remote_risk: AtomicI64,
 }
 
 /// Where a mirror has cut its log, and in which leader epoch.
@@ -91,6 +96,8 @@ impl UnifiedLog {
             leader_start: AtomicI64::new(0),
             requested_start: AtomicI64::new(0),
             cut: Mutex::default(),
+            start_history: Mutex::default(),
+            remote_risk: AtomicI64::new(0),
         }
     }
 

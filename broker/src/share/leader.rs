@@ -19,7 +19,8 @@ use ottla_metadata::features::SHARE_VERSION;
 use ottla_metadata::image::MetadataImage;
 use ottla_metadata::watcher::ImageHandle;
 use ottla_protocol::ErrorCode;
-use ottla_share::partition::{Acknowledgement, Delivery, Demand, SharePartition};
+use ottla_retention::start_history::Miss;
+use ottla_share::partition::{Acknowledgement, Deleted, Delivery, Demand, SharePartition};
 use ottla_share::refusal::Refusal;
 use ottla_share::state::{Progress, ShareKey};
 use parking_lot::Mutex;
@@ -279,7 +280,14 @@ impl ShareLeader {
             records.configure(self.config(&image));
         }
         let result = change(records, now);
-        self.surroundings.counters.add(records.take_counts());
+        let counts = records.take_counts();
+        self.surroundings.counters.add(counts);
+        if let Some(Deleted { first_offset: offset, log_start_offset: start, count }) =
+            counts.deleted
+        {
+            let group = Some(self.key.group_id.to_string());
+            self.partition.log().note_miss(Miss { group, offset, start, count });
+        }
         if records.needs_write() {
             self.has_write.notify_one();
         }

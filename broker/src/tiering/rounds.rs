@@ -268,10 +268,7 @@ impl Job {
         let (partition, ownership) =
             (&self.partition, service.ownership().ok_or(BucketError::Outdated)?);
         let (config, tiering) = (partition.log().config(), partition.log().tiering());
-        let retention = match config.cleanup_delete {
-            true => service.limits(config.retention_ms, config.retention_bytes),
-            false => RetentionLimits::default(),
-        };
+        let retention = RetentionLimits::of(&config, service.replicas.logs().clock().is_trusted());
         let led = Led {
             partition,
             leader_epoch,
@@ -325,6 +322,9 @@ impl Job {
         );
         let Some(committed) = archiver.committed() else { return Ok(has_more) };
         partition.remote_part().note_manifest(committed);
+        if partition.log().starts_in_bucket() {
+            partition.log().set_remote_risk(led.at_risk_before(&committed.manifest, wall_ms));
+        }
         match partition
             .log()
             .tier()

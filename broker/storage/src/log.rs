@@ -583,6 +583,14 @@ impl Log {
         self.delete_segments(now_ms, false)
     }
 
+    /// Where retention would leave the log's start with these limits. Never waits for an append, so
+    /// the result is no basis for a deletion.
+    pub fn estimate_start_within(&self, limits: RetentionLimits, now_ms: i64) -> i64 {
+        let (offsets, segments) = (self.offsets(), self.segments.load_full());
+        let kept = segments.get(writer::deletable(&segments, &offsets, limits, now_ms).len());
+        kept.map_or(offsets.end, |segment| segment.base_offset()).max(offsets.start)
+    }
+
     /// Closes the active segment of a compacted log when its time is over, so that a partition
     /// without writes is compacted too. Returns whether it did.
     pub(crate) fn roll_if_overdue(&self, now_ms: i64) -> Result<bool, StorageError> {
@@ -604,11 +612,11 @@ impl Log {
             return Ok(0);
         }
         let config = self.config();
-        let decides = config.cleanup_delete && !self.is_follower.load(Ordering::Acquire);
-        let max_age_ms =
-            (decides && by_age && config.retention_ms >= 0).then_some(config.retention_ms);
-        let max_bytes = u64::try_from(config.retention_bytes).ok().filter(|_| decides);
-        let limits = RetentionLimits { max_age_ms, max_bytes, is_local: false };
+        let limits = if self.is_follower.load(Ordering::Acquire) {
+            RetentionLimits::default()
+        } else {
+            RetentionLimits::of(&config, by_age)
+        };
         writer.delete_old_segments(limits, &config, now_ms)
     }
 

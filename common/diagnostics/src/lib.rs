@@ -9,6 +9,7 @@
 pub mod flows;
 pub mod incidents;
 pub mod limits;
+pub mod losses;
 pub mod report;
 pub mod scrub;
 pub mod series;

@@ -5,6 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::losses::LossReport;
 use crate::scrub::DamageReport;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -22,6 +23,10 @@ pub struct HistoryQuery {
     pub replicas_only: bool,
     /// Has the broker ask the coordinators how they are, which may take seconds.
     pub coordinators: bool,
+    /// Asks for the losses of the groups that the broker coordinates.
+    pub losses: bool,
+    /// Has the broker check its groups first, which may take seconds.
+    pub refreshes_losses: bool,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -56,6 +61,7 @@ pub struct HistoryReport {
     pub warnings: Vec<String>,
     /// The members that are silent or stalled; `None` if that was not asked, or none answers.
     pub coordinators: Option<Vec<CoordinatorReport>>,
+    pub losses: Option<LossReport>,
 }
 
 /// Words for [`HistoryReport::clock_ahead_ms`], to follow "the clock is".

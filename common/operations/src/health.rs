@@ -20,6 +20,7 @@ use ottla_protocol::metadata_age;
 use tokio::time::timeout;
 
 use super::history;
+use super::losses::{LossWarning, Losses};
 use super::status::users_first;
 use ottla_client::admin::{Admin, OngoingReassignment};
 
@@ -48,6 +49,8 @@ pub enum HealthProblem {
     CoordinatorDown { id: u64, address: String },
     CoordinatorStalled { id: u64, address: String },
     CoordinatorsUnknown,
+    Retention(LossWarning),
+    LossesUnknown,
 }
 
 impl HealthProblem {
@@ -72,6 +75,9 @@ impl HealthProblem {
             Self::CoordinatorDown { .. } => "coordinator_down",
             Self::CoordinatorStalled { .. } => "coordinator_stalled",
             Self::CoordinatorsUnknown => "coordinators_unknown",
+            Self::Retention(LossWarning::Lost { .. }) => "group_lost_records",
+            Self::Retention(LossWarning::AtRisk { .. }) => "group_at_risk",
+            Self::LossesUnknown => "losses_unknown",
         }
     }
 }
@@ -130,6 +136,11 @@ impl fmt::Display for HealthProblem {
             Self::CoordinatorsUnknown => f.write_str(
                 "no broker says whether all coordinators work (that takes a running broker, and \
                  Describe on the cluster)",
+            ),
+            Self::Retention(warning) => warning.fmt(f),
+            Self::LossesUnknown => f.write_str(
+                "some groups were not checked for lost records: a broker is silent, starting or \
+                 of an older release",
             ),
         }
     }
@@ -259,6 +270,13 @@ pub async fn coordinator_problems(admin: &Admin) -> Vec<HealthProblem> {
         Some(troubled) => troubled.into_iter().map(problem).collect(),
         None => vec![HealthProblem::CoordinatorsUnknown],
     }
+}
+
+/// The groups that retention has passed or is about to. They are no reason not to stop a broker.
+pub async fn group_warnings(admin: &Admin) -> Vec<HealthProblem> {
+    let losses = Losses::read_fresh(admin.cluster()).await;
+    let unknown = losses.is_partial().then_some(HealthProblem::LossesUnknown);
+    unknown.into_iter().chain(losses.warnings().into_iter().map(HealthProblem::Retention)).collect()
 }
 
 async fn view_of(admin: &Admin, broker: BrokerId) -> Result<View, ClientError> {

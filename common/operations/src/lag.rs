@@ -1,23 +1,26 @@
 //! The lag of groups: how many records follow their committed offsets, or in a share group how many
 //! are not finished.
 
-use std::collections::BTreeMap;
+mod progress;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use futures_util::{StreamExt, TryStreamExt};
 use ottla_common::kafka_client::ClientError;
 use ottla_common::types::TopicPartition;
-use ottla_protocol::error_code::ErrorCode;
 use serde::Serialize;
 use tokio::time::timeout;
 
-use super::record_offsets::{self, ANSWER_TIMEOUT};
+use super::record_offsets::{self, ANSWER_TIMEOUT, RecordCounter};
 use ottla_client::admin::{Admin, ShareOffset};
 use ottla_client::cluster::{EARLIEST_TIMESTAMP, Isolation, LATEST_TIMESTAMP};
+use progress::GroupProgress;
 
 pub type Offsets = BTreeMap<TopicPartition, i64>;
 
 /// The committed offsets of a group, and the end offsets of its partitions.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Lags {
     /// Of a share group, its start offsets.
     pub committed: Offsets,
@@ -26,47 +29,81 @@ pub struct Lags {
     pub failures: Vec<(TopicPartition, ClientError)>,
     /// The unread records of the partitions in `ends`.
     unread: Offsets,
+    starts: Offsets,
 }
 
 impl Lags {
     /// The lags of a group of any kind.
     pub async fn of(admin: &Admin, group: &str) -> Result<Self, ClientError> {
-        let committed = match committed_offsets(admin, group).await {
-            // Some versions of Kafka answer so for a share group.
-            Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => Offsets::new(),
-            committed => committed?,
-        };
-        if committed.is_empty() && admin.is_share_group(group).await? {
-            return Self::of_share_group(admin, group).await;
-        }
-        Ok(Self::between(admin, committed).await)
+        let progress = GroupProgress::read(admin, group).await?;
+        Ok(Self::of_each(admin, vec![progress]).await.pop().unwrap_or_default())
     }
 
-    async fn of_share_group(admin: &Admin, group: &str) -> Result<Self, ClientError> {
-        let progress = admin.share_group_offsets(group).await?;
-        let mut lags = Self::between(admin, start_offsets(&progress)).await;
-        // Both are upper bounds: ours counts finished records, and the broker's deleted ones.
-        for (name, unread) in &mut lags.unread {
-            let reported = progress.get(name).and_then(|offset| offset.lag);
-            *unread = reported.unwrap_or(i64::MAX).min(*unread);
-        }
-        Ok(lags)
+    /// The lags of these groups, or of all that read topics if none are named. Each partition is
+    /// asked once, however many groups read it.
+    pub async fn of_groups(
+        admin: &Admin,
+        named: Vec<String>,
+    ) -> Result<Vec<(String, Self)>, ClientError> {
+        let listed = if named.is_empty() {
+            progress::list(admin).await?
+        } else {
+            named.into_iter().map(|group| (group, None)).collect()
+        };
+        let read: Vec<_> = progress::complete(admin, listed, Duration::MAX).try_collect().await?;
+        Ok(Self::with_names(admin, read).await)
     }
 
     /// The lags of these committed offsets. Does not wait for partitions without a leader.
     pub async fn between(admin: &Admin, committed: Offsets) -> Self {
-        let names: Vec<TopicPartition> = committed.keys().cloned().collect();
+        let progress = GroupProgress { committed, unfinished: Offsets::new() };
+        Self::of_each(admin, vec![progress]).await.pop().unwrap_or_default()
+    }
+
+    async fn with_names(admin: &Admin, read: Vec<(String, GroupProgress)>) -> Vec<(String, Self)> {
+        let (names, progress): (Vec<_>, _) = read.into_iter().unzip();
+        names.into_iter().zip(Self::of_each(admin, progress).await).collect()
+    }
+
+    async fn of_each(admin: &Admin, groups: Vec<GroupProgress>) -> Vec<Self> {
+        let names: BTreeSet<_> = groups.iter().flat_map(|group| group.committed.keys()).collect();
+        let names: Vec<TopicPartition> = names.into_iter().cloned().collect();
         let ((ends, failures), (starts, _)) = tokio::join!(
             end_offsets(admin, &names),
             offsets_now(admin, &names, EARLIEST_TIMESTAMP)
         );
-        let mut ranges = BTreeMap::new();
-        for (name, end) in &ends {
-            let start = committed.get(name).max(starts.get(name));
-            ranges.extend(start.map(|start| (name.clone(), *start..*end)));
+        let first_unread = |name: &TopicPartition, committed: i64| {
+            starts.get(name).map_or(committed, |start| committed.max(*start))
+        };
+        let mut counters: BTreeMap<_, _> =
+            ends.iter().map(|(name, end)| (name.clone(), RecordCounter::new(*end))).collect();
+        for (name, committed) in groups.iter().flat_map(|group| &group.committed) {
+            if let Some(counter) = counters.get_mut(name) {
+                counter.add_start(first_unread(name, *committed));
+            }
         }
-        let unread = record_offsets::count(admin.cluster(), ranges).await;
-        Self { committed, ends, failures, unread }
+        record_offsets::count(admin.cluster(), &mut counters).await;
+        let failures = BTreeMap::from_iter(failures);
+        let of_group = |GroupProgress { committed, unfinished }| {
+            let mut lags = Self::default();
+            for (name, offset) in &committed {
+                lags.starts.extend(starts.get(name).map(|start| (name.clone(), *start)));
+                lags.ends.extend(ends.get(name).map(|end| (name.clone(), *end)));
+                lags.failures.extend(failures.get(name).map(|error| (name.clone(), error.clone())));
+                let Some(counter) = counters.get(name) else { continue };
+                // Two upper bounds: ours counts finished records, and the broker's deleted ones.
+                let records = counter.records_from(first_unread(name, *offset));
+                let unread = unfinished.get(name).map_or(records, |count| records.min(*count));
+                lags.unread.insert(name.clone(), unread);
+            }
+            Self { committed, ..lags }
+        };
+        groups.into_iter().map(of_group).collect()
+    }
+
+    /// How far the committed offset lies before the log's start; negative if it lies after it.
+    pub fn gap(&self, name: &TopicPartition) -> Option<i64> {
+        Some(self.starts.get(name)?.saturating_sub(*self.committed.get(name)?))
     }
 
     /// The unread records of a partition, without transaction markers and aborted records.
@@ -110,17 +147,6 @@ pub async fn offsets_now(
     (listing.offsets, listing.failures)
 }
 
-/// The IDs of all groups that read topics.
-pub async fn consumer_groups(admin: &Admin) -> Result<Vec<String>, ClientError> {
-    let listed = admin.list_groups().await?;
-    let readers = listed.into_iter().filter(|group| {
-        // A group that only commits offsets, without members, has no protocol type.
-        matches!(group.protocol_type.as_str(), "consumer" | "")
-            || matches!(group.kind.as_str(), "consumer" | "share" | "streams")
-    });
-    Ok(readers.map(|group| group.id).collect())
-}
-
 #[derive(Debug, Serialize)]
 pub struct GroupLag {
     pub group: String,
@@ -130,14 +156,13 @@ pub struct GroupLag {
 /// The `limit` groups that lag most. Omits those that do not answer within `time_limit`: this list
 /// matters most while brokers are failing.
 pub async fn largest(admin: &Admin, limit: usize, time_limit: Duration) -> Vec<GroupLag> {
-    let listed = timeout(time_limit, consumer_groups(admin)).await;
-    let names = listed.ok().and_then(Result::ok).unwrap_or_default();
-    let lag_of = async |group: String| {
-        let lags = timeout(time_limit, Lags::of(admin, &group)).await;
-        Some(GroupLag { lag: lags.ok()?.ok()?.total().unsigned_abs(), group })
-    };
-    let found = futures_util::future::join_all(names.into_iter().map(lag_of)).await;
-    let mut lags: Vec<GroupLag> = found.into_iter().flatten().collect();
+    let listed = timeout(time_limit, progress::list(admin)).await;
+    let listed = listed.ok().and_then(Result::ok).unwrap_or_default();
+    let read: Vec<_> = progress::complete(admin, listed, time_limit).collect().await;
+    let found = Lags::with_names(admin, read.into_iter().flatten().collect()).await;
+    let total =
+        |(group, lags): (String, Lags)| GroupLag { lag: lags.total().unsigned_abs(), group };
+    let mut lags: Vec<GroupLag> = found.into_iter().map(total).collect();
     lags.sort_unstable_by_key(|each| std::cmp::Reverse(each.lag));
     lags.truncate(limit);
     lags

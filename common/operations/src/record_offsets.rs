@@ -24,6 +24,8 @@ const RETRY_PAUSES_MS: [u64; 2] = [100, 400];
 /// Larger distances are not worth a fetch: a few markers make no difference to them.
 const COUNTED_DISTANCE_MAX: i64 = 1_000;
 const COUNT_FETCH_BYTES: i32 = 32 << 10;
+/// The partitions in one fetch, so that its response has room for all.
+const COUNTED_AT_ONCE: usize = 400;
 /// How often to fetch while no record has turned up.
 const COUNT_ROUNDS_MAX: usize = 4;
 const SCAN_FETCH_BYTES: i32 = 1 << 20;
@@ -121,57 +123,96 @@ fn known_leader(cluster: &Cluster, name: &TopicPartition) -> Result<BrokerId, Cl
     }
 }
 
-/// The number of records in each range. The part of a range that is not read counts with all its
-/// offsets: a long range, an open transaction, or a topic that this client may not read.
+/// Counts the records from several offsets of a partition to its end. One fetch serves all offsets
+/// that it covers. What is not read counts with all its offsets: a long range, an open transaction,
+/// or a topic that this client may not read.
+#[derive(Debug, Default)]
+pub(super) struct RecordCounter {
+    end: i64,
+    starts: BTreeSet<i64>,
+    /// The offsets that are known to have no record, in order.
+    empty: Vec<i64>,
+    /// How many fetches in a row have found no record after the last start that they covered.
+    empty_fetches: usize,
+}
+
+impl RecordCounter {
+    pub(super) fn new(end: i64) -> Self {
+        Self { end, ..Self::default() }
+    }
+
+    pub(super) fn add_start(&mut self, start: i64) {
+        if (1..=COUNTED_DISTANCE_MAX).contains(&self.end.saturating_sub(start)) {
+            self.starts.insert(start);
+        }
+    }
+
+    pub(super) fn records_from(&self, start: i64) -> i64 {
+        let empty = self.empty.len() - self.empty.partition_point(|offset| *offset < start);
+        self.end.saturating_sub(start).max(0) - empty as i64
+    }
+
+    /// `records` are the sorted offsets of the records in `read`. Returns where to fetch next.
+    fn note_fetch(&mut self, read: Range<i64>, records: &[i64]) -> Option<i64> {
+        let until = read.end.min(self.end);
+        self.empty.extend((read.start..until).filter(|at| records.binary_search(at).is_err()));
+        if self.starts.range(read.start..until).next().is_some() {
+            self.empty_fetches = 0;
+        }
+        self.empty_fetches += 1;
+        let has_record = records.last() >= self.starts.range(..until).next_back();
+        if !has_record && until < self.end && self.empty_fetches < COUNT_ROUNDS_MAX {
+            return Some(until);
+        }
+        self.starts.range(until..).next().copied()
+    }
+}
+
 pub(super) async fn count(
     cluster: &Cluster,
-    ranges: BTreeMap<TopicPartition, Range<i64>>,
-) -> BTreeMap<TopicPartition, i64> {
-    let mut counts = BTreeMap::new();
-    let mut by_leader: BTreeMap<BrokerId, Vec<(TopicPartition, i64)>> = BTreeMap::new();
-    for (name, range) in &ranges {
-        let distance = range.end.saturating_sub(range.start).max(0);
-        counts.insert(name.clone(), distance);
-        if (1..=COUNTED_DISTANCE_MAX).contains(&distance)
-            && let Ok(leader) = known_leader(cluster, name)
-        {
-            by_leader.entry(leader).or_default().push((name.clone(), range.start));
+    counters: &mut BTreeMap<TopicPartition, RecordCounter>,
+) {
+    let mut by_leader: BTreeMap<BrokerId, BTreeMap<_, _>> = BTreeMap::new();
+    for (name, counter) in counters {
+        if let Ok(leader) = known_leader(cluster, name) {
+            by_leader.entry(leader).or_default().insert(name.clone(), counter);
         }
     }
     let mut counting = Vec::new();
-    for (leader, positions) in by_leader {
-        counting.push(timeout(ANSWER_TIMEOUT, count_on(cluster, leader, positions, &ranges)));
+    for (leader, counters) in by_leader {
+        counting.push(timeout(ANSWER_TIMEOUT, count_on(cluster, leader, counters)));
     }
-    counts.extend(join_all(counting).await.into_iter().flatten().flatten());
-    counts
+    join_all(counting).await;
 }
 
 async fn count_on(
     cluster: &Cluster,
     leader: BrokerId,
-    mut positions: Vec<(TopicPartition, i64)>,
-    ranges: &BTreeMap<TopicPartition, Range<i64>>,
-) -> BTreeMap<TopicPartition, i64> {
-    let mut counts = BTreeMap::new();
-    for _ in 0..COUNT_ROUNDS_MAX {
+    mut counters: BTreeMap<TopicPartition, &mut RecordCounter>,
+) {
+    let mut waiting = VecDeque::new();
+    for (name, counter) in &counters {
+        waiting.extend(counter.starts.first().map(|start| (name.clone(), *start)));
+    }
+    while !waiting.is_empty() {
+        let mut positions = Vec::from_iter(waiting.drain(..waiting.len().min(COUNTED_AT_ONCE)));
+        positions.sort();
         let isolation = Isolation::ReadCommitted;
         let fetched = single_fetch(cluster, leader, &positions, isolation, COUNT_FETCH_BYTES).await;
-        positions.clear();
         for fetched in fetched.into_iter().flatten().flatten() {
-            let Some(range) = ranges.get(&fetched.partition) else { continue };
-            let Ok(offsets) = offsets_before(&fetched, range.end) else { continue };
-            let unread = (range.end - fetched.next_offset).max(0);
-            if offsets.is_empty() && unread > 0 && fetched.next_offset > fetched.start_offset {
-                positions.push((fetched.partition.clone(), fetched.next_offset));
-            }
-            counts.insert(fetched.partition, unread + offsets.len() as i64);
+            let Some(counter) = counters.get_mut(&fetched.partition) else { continue };
+            let Ok(records) = offsets_before(&fetched, counter.end) else { continue };
+            let read = fetched.start_offset..fetched.next_offset;
+            // The batch there is too large for this fetch, or in an open transaction.
+            let next = if read.is_empty() {
+                let later = counter.starts.range(read.start + 1..).next().copied();
+                later.filter(|start| *start < fetched.last_stable_offset)
+            } else {
+                counter.note_fetch(read, &records)
+            };
+            waiting.extend(next.map(|next| (fetched.partition, next)));
         }
-        if positions.is_empty() {
-            break;
-        }
-        positions.sort();
     }
-    counts
 }
 
 /// The offsets of the fetched records. Decodes only batches in which compaction has left gaps.
@@ -237,4 +278,20 @@ async fn fetch_at(
         fetched?.pop().transpose()
     });
     Ok(fetched.await?.filter(|fetched| fetched.next_offset > position))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_fetch_counts_for_all_groups_whose_offsets_it_covers() {
+        let mut counter = RecordCounter::new(100);
+        [10, 12, 19, 98].into_iter().for_each(|start| counter.add_start(start));
+        assert_eq!(counter.note_fetch(10..20, &[10, 11, 14]), Some(20), "19 has no record yet");
+        assert_eq!(counter.note_fetch(20..22, &[21]), Some(98));
+        assert_eq!(counter.note_fetch(98..105, &[]), None);
+        let counts = [10, 12, 19, 98, 200].map(|start| counter.records_from(start));
+        assert_eq!(counts, [80, 78, 77, 0, 0]);
+    }
 }

@@ -28,6 +28,7 @@ pub const COPY_TAG: u32 = 10_005;
 pub const COPIED_BATCHES_TAG: u32 = 10_006;
 pub const SCRUB_TAG: u32 = 10_007;
 pub const MOVES_TAG: u32 = 10_008;
+pub const LAG_TAG: u32 = 10_009;
 pub const HISTORY_TAG: u32 = 10_020;
 pub const ROLES_TAG: u32 = 10_048;
 pub const REGISTRY_LOG_TAG: u32 = 10_081;
@@ -109,6 +110,8 @@ pub enum OwnRequest {
     Scrub,
     /// `MoveRequest` and `MoveReply`. Needs Describe on the cluster, and more for a change.
     Moves,
+    /// `Probe`s and `ProbeAnswer`s: a group coordinator asks where partitions start and end.
+    Lag,
     /// `HistoryQuery` and `HistoryReport`. The report has only what the client may describe.
     History,
     /// Empty, and `TrafficReport`. Needs Describe on the cluster.
@@ -134,7 +137,7 @@ enum Sender {
 
 /// The request, its carrier, its tag and its sender. If a carrier has several of these tags, the
 /// first row counts.
-const OWN_REQUESTS: [(OwnRequest, ApiKey, u32, Sender); 14] = [
+const OWN_REQUESTS: [(OwnRequest, ApiKey, u32, Sender); 15] = [
     (OwnRequest::Mirror, ApiKey::DescribeCluster, MIRROR_TAG, Sender::Anyone),
     (OwnRequest::MirrorPeer, ApiKey::DescribeCluster, MIRROR_PEER_TAG, Sender::Broker),
     (OwnRequest::RegistryLog, ApiKey::DescribeCluster, REGISTRY_LOG_TAG, Sender::Broker),
@@ -143,6 +146,7 @@ const OWN_REQUESTS: [(OwnRequest, ApiKey, u32, Sender); 14] = [
     (OwnRequest::Copy, ApiKey::DescribeCluster, COPY_TAG, Sender::Broker),
     (OwnRequest::Scrub, ApiKey::DescribeCluster, SCRUB_TAG, Sender::Anyone),
     (OwnRequest::Moves, ApiKey::DescribeCluster, MOVES_TAG, Sender::Anyone),
+    (OwnRequest::Lag, ApiKey::DescribeCluster, LAG_TAG, Sender::Broker),
     (OwnRequest::History, ApiKey::DescribeCluster, HISTORY_TAG, Sender::Anyone),
     (OwnRequest::Traffic, ApiKey::DescribeCluster, TRAFFIC_TAG, Sender::Anyone),
     (OwnRequest::Roles, ApiKey::DescribeCluster, ROLES_TAG, Sender::Anyone),

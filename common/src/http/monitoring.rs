@@ -58,6 +58,11 @@ pub trait Pages: Send + Sync + 'static {
     /// All metrics in Prometheus text format.
     fn metrics(&self) -> Result<String, fmt::Error>;
 
+    /// Gets from other servers what [`Pages::metrics`] needs. Must end within a few seconds.
+    fn refresh_metrics(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async {})
+    }
+
     /// The metrics of the disks alone, if one of them may be holding up the others. Must not block.
     fn disk_metrics(&self) -> Option<String> {
         None
@@ -172,10 +177,12 @@ impl Monitor {
                 }
             }
         };
+        let all = async {
+            self.pages.refresh_metrics().await;
+            self.gather(&self.metrics_threads, |pages| pages.metrics()).await
+        };
         tokio::select! {
-            all = self.gather(&self.metrics_threads, |pages| pages.metrics()) => {
-                all.unwrap_or(Err(fmt::Error))
-            }
+            all = all => all.unwrap_or(Err(fmt::Error)),
             text = of_disks => Ok(text),
         }
     }

@@ -108,7 +108,7 @@ pub(crate) enum Command {
     /// Show consumer, share and streams groups, reset and delete their offsets.
     #[command(subcommand)]
     Groups(groups::GroupsCommand),
-    /// Show the lag of consumer, share and streams groups.
+    /// Show the lag of consumer, share and streams groups, and what they have lost.
     Lag(groups::LagArguments),
     /// Say why a group lags, or what holds up a topic, a client or the cluster.
     Why(why::WhyArguments),

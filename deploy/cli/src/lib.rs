@@ -16,6 +16,7 @@ mod keyboard;
 mod offsets_file;
 mod partitions;
 mod secrets;
+mod size_limit;
 mod spec;
 
 use std::ffi::OsString;

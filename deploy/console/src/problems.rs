@@ -8,6 +8,7 @@ use std::time::Duration;
 use ottla_common::mirror::comparison::MirrorVerdict;
 use ottla_common::mirror::status::LinkStatus;
 use ottla_operations::connect::Connector;
+use ottla_operations::losses::LossWarning;
 use ottla_operations::mirror::{LinkComparison, Phase, Progress};
 use ottla_operations::why::{Answer, Subject, Verdict};
 
@@ -78,6 +79,7 @@ pub(crate) fn suspects(snapshot: &Snapshot) -> Vec<Problem> {
     found.extend(of_partitions(snapshot, false));
     found.extend(snapshot.mirrors.iter().filter_map(of_mirror));
     found.extend(snapshot.connect.iter().flat_map(of_connect));
+    found.extend(snapshot.losses.warnings().iter().map(of_retention));
     let mut groups: Vec<(i64, Problem)> = Vec::new();
     for group in &snapshot.groups {
         groups.extend(of_group(group, snapshot).map(|found| (-group.lag.unwrap_or(0), found)));
@@ -163,6 +165,16 @@ fn of_connect(view: &ConnectView) -> Vec<Problem> {
     found
 }
 
+fn of_retention(warning: &LossWarning) -> Problem {
+    let (group, title) = match warning {
+        LossWarning::Lost { group, .. } => (group, "Records lost"),
+        LossWarning::AtRisk { group, .. } => (group, "Records at risk"),
+    };
+    let sentence = crate::text::sentence(&warning.to_string());
+    let problem = certain(Subject::Group(group.clone()), false, title, sentence);
+    Problem { page: Some(links::group(group)), ..problem }
+}
+
 fn of_group(group: &GroupRow, snapshot: &Snapshot) -> Option<Problem> {
     let (id, now_ms) = (&group.id, snapshot.at_ms);
     let suspect = |since_ms: i64, title: &str, sentence: &dyn Fn(String) -> String| {
@@ -203,6 +215,7 @@ pub(crate) fn judge(suspects: Vec<Problem>, answers: &[Answer]) -> Vec<Problem> 
     let mut problems = Vec::new();
     for mut suspect in suspects {
         let answer = answers.iter().find(|answer| answer.subject == suspect.subject);
+        let answer = answer.filter(|_| suspect.page.is_none());
         match answer.map(|answer| (answer.verdict, &answer.finding)) {
             Some((Verdict::NothingWrong, _)) => continue,
             Some((Verdict::Problem, finding)) => {

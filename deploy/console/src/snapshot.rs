@@ -11,6 +11,7 @@ use ottla_client::cluster::TopicMetadata;
 use ottla_common::internal_topics::{GuardedTopic, SCHEMAS};
 use ottla_common::mirror::status::LinkStatus;
 use ottla_common::types::TopicPartition;
+use ottla_operations::losses::Losses;
 use ottla_operations::rates::Rate;
 
 use crate::connect::ConnectView;
@@ -42,6 +43,7 @@ pub(crate) struct Snapshot {
     /// The controller's plans, or why they are unknown. `None` on Kafka, and without Describe on
     /// the cluster.
     pub moves: Option<Result<ottla_moves::requests::MoveReply, String>>,
+    pub losses: Losses,
     pub totals: Totals,
     /// Why groups or their offsets are missing.
     pub group_warnings: Vec<String>,

@@ -284,7 +284,8 @@ impl Viewer {
 
     /// Asks `why` about the groups among the suspects in the background, if that is due.
     fn explain(self: &Arc<Self>, suspects: &[Problem], is_watched: bool) {
-        let subjects = suspects.iter().map(|suspect| &suspect.subject);
+        let unexplained = suspects.iter().filter(|suspect| suspect.page.is_none());
+        let subjects = unexplained.map(|suspect| &suspect.subject);
         let groups = subjects.filter(|subject| matches!(subject, Subject::Group(_)));
         let groups: Vec<Subject> = groups.take(EXPLAINED_MAX).cloned().collect();
         self.answers.lock().retain(|answer| groups.contains(&answer.subject));

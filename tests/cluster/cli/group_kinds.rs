@@ -91,7 +91,9 @@ async fn a_queue_is_read_described_reset_and_deleted() {
     assert_eq!(site.run(&format!("{take} -n 1 --acknowledge release")).await, "a:1\n");
     assert_eq!(site.run(&format!("{take} -n 2")).await, "a:2\nb:1\n");
 
-    let lag = json!({"group": "workers", "topic": "jobs", "partition": 0, "offset": 2, "lag": 2});
+    let lag = json!({
+        "group": "workers", "topic": "jobs", "partition": 0, "offset": 2, "lag": 2, "lost": 0,
+    });
     assert_eq!(site.json("ottla lag").await, lag);
     let described = site.json("ottla groups describe workers").await;
     assert_eq!((&described["type"], &described["lag"]), (&json!("share"), &json!(2)));

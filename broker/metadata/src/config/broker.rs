@@ -86,6 +86,7 @@ pub struct BrokerConfig {
     /// `cordoned.log.dirs`.
     pub cordon: Cordon,
     pub http_listen: Option<String>,
+    pub metrics_series_max: u32,
     pub registry: RegistryConfig,
     pub bucket: BucketConfig,
     pub coordinator: CoordinatorConfig,
@@ -369,6 +370,7 @@ impl BrokerConfig {
             listeners,
             advertised_listeners: advertised,
             http_listen: read.optional("http.listen"),
+            metrics_series_max: read.u32("metrics.series.max"),
             registry,
             bucket: BucketConfig::read(&read),
             log_dirs: read.checked(check::log_dirs(&read)),

@@ -10,6 +10,7 @@ use ottla_common::clock::wall_time_ms;
 use ottla_common::types::TopicPartition;
 use ottla_diagnostics::age_ms;
 use ottla_diagnostics::limits::REPORTED_FLOWS_MAX;
+use ottla_diagnostics::losses::LossReport;
 use ottla_diagnostics::report::{
     ClientName, CoordinatorReport, DirReport, GroupReport, HistoryQuery, HistoryReport,
     IncidentKind, IncidentReport, Point, ReplicaReport, UnreachableBroker,
@@ -50,11 +51,14 @@ struct Asker<'a> {
 
 pub(super) fn handle(context: Context, request: DescribeClusterRequest) -> Served {
     let Some(query) = wire::query(&request) else { return traffic::handle(&context, &request) };
-    if !query.coordinators {
+    if !query.coordinators && !query.refreshes_losses {
         return Served::Now(reply(&context, &request, &report(&context, &query)));
     }
     Served::Later(Box::pin(async move {
-        let coordinators = coordinators(&context).await;
+        if query.refreshes_losses {
+            context.parts.lag.refresh().await;
+        }
+        let coordinators = if query.coordinators { coordinators(&context).await } else { None };
         reply(&context, &request, &HistoryReport { coordinators, ..report(&context, &query) })
     }))
 }
@@ -86,6 +90,7 @@ fn report(context: &Context, query: &HistoryQuery) -> HistoryReport {
         asker: asker.name.clone(),
         is_privileged: asker.is_privileged,
         replicas: asker.replicas(),
+        losses: query.losses.then(|| asker.losses()),
         ..HistoryReport::default()
     };
     if query.replicas_only {
@@ -152,6 +157,15 @@ impl Asker<'_> {
                 && self.may_describe(Resource::Topic(&name.topic))
         });
         unusable.take(UNUSABLE_MAX).map(|name| (name.topic.to_string(), name.partition)).collect()
+    }
+
+    fn losses(&self) -> LossReport {
+        let mut losses = self.context.parts.lag.report().losses();
+        losses.groups.retain(|loss| {
+            self.may_describe(Resource::Group(&loss.group))
+                && self.may_describe(Resource::Topic(&loss.topic))
+        });
+        losses
     }
 
     fn may_describe(&self, resource: Resource<'_>) -> bool {

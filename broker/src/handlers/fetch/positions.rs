@@ -6,6 +6,7 @@ use ottla_diagnostics::report::IncidentKind;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::fetch::response::PartitionData;
 use ottla_protocol::wire::Records;
+use ottla_retention::start_history::Miss;
 
 use super::Limits;
 use crate::handlers::shared::context::Context;
@@ -56,6 +57,11 @@ fn note_refusal(context: &Context, wanted: &WantedPartition, data: &PartitionDat
     let (offset, start, end) = (wanted.fetch_offset, data.log_start_offset, data.high_watermark);
     let (kind, message) = match ErrorCode::from_code(data.error_code) {
         ErrorCode::OffsetOutOfRange => {
+            if let Some(topic) = topic.filter(|_| (0..start).contains(&offset))
+                && let Ok(partition) = context.parts.replicas.partition(topic, wanted.key.1)
+            {
+                partition.log().note_miss(Miss::of_fetch(offset, start));
+            }
             let message = format!("asked for offset {offset}, but the log had {start} to {end}");
             (IncidentKind::OutOfRange, message)
         }

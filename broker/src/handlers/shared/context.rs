@@ -30,6 +30,7 @@ use crate::controller::producer_ids::ProducerIds;
 use crate::controller::repair::PendingRepair;
 use crate::groups::Groups;
 use crate::handlers::produce::TakenBack;
+use crate::lag::LagWatch;
 use crate::metrics::Metrics;
 use crate::mirror::Mirrors;
 use crate::mover::Mover;
@@ -93,6 +94,7 @@ pub struct Parts {
     pub problems: Problems,
     pub(crate) pending_repair: PendingRepair,
     pub(crate) impairments: Arc<ArcSwap<OwnImpairments>>,
+    pub(crate) lag: Arc<LagWatch>,
     pub(crate) scrubs: Arc<RequestedScrubs>,
     pub telemetry: ClientTelemetry,
     pub quotas: Arc<Quotas>,
@@ -173,6 +175,7 @@ impl Parts {
             broker_id: config.broker_id,
             endpoints: services.endpoints,
             logins: Arc::new(logins),
+            lag: Arc::new(LagWatch::new(replicas.clone())),
             quotas: services.quotas,
             unread: services.unread,
             descriptors: services.descriptors,

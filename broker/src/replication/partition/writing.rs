@@ -265,6 +265,7 @@ impl Partition {
         if target < 0 {
             return Err(ErrorCode::OffsetOutOfRange);
         }
+        self.log().note_trim(target);
         let is_valid = target <= self.high_watermark();
         if is_valid && self.log().starts_in_bucket() && target > self.log().log_start_offset() {
             // The pointer moves first. The caller tries again.
@@ -286,6 +287,8 @@ impl Partition {
     /// leader has deleted. Call it before each round of retention, since a move may have replaced
     /// the log. The retention of a log that continues in the bucket is `tiering`'s.
     pub(crate) fn take_retention_role(&self) {
-        self.log().local().set_follower(!self.is_leader() || self.log().starts_in_bucket());
+        let is_leader = self.is_leader();
+        self.log().note_start(is_leader);
+        self.log().local().set_follower(!is_leader || self.log().starts_in_bucket());
     }
 }

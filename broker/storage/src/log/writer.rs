@@ -27,6 +27,7 @@ pub(crate) use append::follower_batches;
 pub use append::{AppendInfo, LeaderAppend};
 pub(crate) use compaction::ReplacedSegments;
 pub use retention::RetentionLimits;
+pub(super) use retention::deletable;
 
 #[derive(Debug)]
 pub(crate) struct LogWriter {

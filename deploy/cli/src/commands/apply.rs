@@ -10,12 +10,14 @@ use ottla_common::kafka_client::ClientError;
 use ottla_common::quantities::count_of;
 use ottla_operations::OperationError;
 use ottla_operations::acls::lookalike;
+use ottla_operations::size_limit::RETENTION_BYTES;
 use ottla_protocol::ErrorCode::TopicAlreadyExists;
 use serde_json::json;
 
 use crate::context::Context;
 use crate::files;
 use crate::output::{Color, Output, misuse, paint, printable};
+use crate::size_limit::print_size_limit;
 use crate::spec::changes::{Action, Change, Changes, Setting};
 use crate::spec::{Mistake, Spec, cluster, parse};
 
@@ -74,10 +76,29 @@ pub(crate) async fn run(context: &Context, arguments: &ApplyArguments) -> anyhow
     }
     printed?;
     print_notes(&changes, arguments.dry_run);
+    if !arguments.dry_run {
+        let limited: Vec<&str> = changes.list.iter().filter_map(limited_topic).collect();
+        print_size_limit(&admin, &limited, true).await;
+    }
     match (changes.list.is_empty(), arguments.dry_run) {
         (true, _) => output.done("No changes: the cluster has what the file says"),
         (false, true) => output.done(format_args!("Would make {count}; nothing was changed")),
         (false, false) => output.done(format_args!("Made {count}")),
+    }
+}
+
+/// The topic whose `retention.bytes` a change sets.
+fn limited_topic(change: &Change) -> Option<&str> {
+    match &change.action {
+        Action::CreateTopic(topic) if topic.configs.contains_key(RETENTION_BYTES) => {
+            Some(&topic.name)
+        }
+        Action::AlterConfigs(resource)
+            if change.settings.iter().any(|setting| setting.key == RETENTION_BYTES) =>
+        {
+            Some(&resource.name)
+        }
+        _ => None,
     }
 }
 

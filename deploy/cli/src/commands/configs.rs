@@ -6,10 +6,12 @@ use ottla_client::admin::{
 };
 use ottla_common::quantities::count_of;
 use ottla_operations::configs::{alter, describe, source_name};
+use ottla_operations::size_limit::RETENTION_BYTES;
 
 use crate::context::Context;
 use crate::key_values::config_pairs;
 use crate::output::{Output, misuse};
+use crate::size_limit::print_size_limit;
 
 /// The resources that have configs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -70,11 +72,19 @@ pub(crate) async fn run(context: &Context, command: ConfigsCommand) -> anyhow::R
         }
         ConfigsCommand::Set { kind, name, configs } => {
             let changes = config_pairs("configs", &configs)?;
+            let sets_limit = changes.iter().any(|(key, _)| key.ends_with(RETENTION_BYTES));
             let changes: Vec<ConfigChange> =
                 changes.into_iter().map(|(key, value)| ConfigChange::set(key, value)).collect();
             let set = changes.len();
             alter(&admin, resource(kind, &name)?, changes).await?;
-            context.output.done(format_args!("Set {} of {name}", count_of(set, "config")))
+            context.output.done(format_args!("Set {} of {name}", count_of(set, "config")))?;
+            if sets_limit && kind == ResourceKind::Topic {
+                print_size_limit(&admin, &[&name], true).await;
+            } else if sets_limit && let Ok(topics) = admin.list_topics().await {
+                let names: Vec<&str> = topics.iter().map(|topic| &*topic.name).collect();
+                print_size_limit(&admin, &names, true).await;
+            }
+            Ok(())
         }
         ConfigsCommand::Unset { kind, name, keys } => {
             let changes: Vec<ConfigChange> = keys.into_iter().map(ConfigChange::delete).collect();

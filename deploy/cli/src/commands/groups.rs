@@ -12,7 +12,9 @@ use ottla_cli_records::flag_values::interval_ms;
 use ottla_cli_records::waiting::outlasting;
 use ottla_client::admin::{Admin, GroupDescription, TaskIds};
 use ottla_common::types::TopicPartition;
-use ottla_operations::lag::{Lags, consumer_groups};
+use ottla_operations::health::HealthProblem;
+use ottla_operations::lag::Lags;
+use ottla_operations::losses::Losses;
 use ottla_operations::offset_reset::group_state;
 use serde_json::{Value, json};
 
@@ -121,12 +123,11 @@ async fn list(output: Output, admin: &Admin) -> anyhow::Result<()> {
 
 /// The lags of these groups, or of all that read topics if none are named.
 async fn lags_of(admin: &Admin, groups: Vec<String>) -> anyhow::Result<Vec<(String, Lags)>> {
-    let groups = if groups.is_empty() { consumer_groups(admin).await? } else { groups };
-    let read = stream::iter(groups).map(|group| async move {
-        let lags = lags_with_warning(admin, &group).await?;
-        Ok((group, lags))
-    });
-    read.buffered(GROUPS_AT_ONCE).try_collect().await
+    let all = Lags::of_groups(admin, groups).await?;
+    for (group, lags) in &all {
+        warn_of_failures(&format!("the lag of group {group}"), &lags.failures);
+    }
+    Ok(all)
 }
 
 /// Marks a partition whose end is unknown.
@@ -138,10 +139,9 @@ fn lag_cell(output: Output, lags: &Lags, name: &TopicPartition) -> Value {
 }
 
 async fn describe(output: Output, admin: &Admin, groups: Vec<String>) -> anyhow::Result<()> {
-    let mut rows: Vec<[Value; 7]> = Vec::new();
-    for (group, lags) in lags_of(admin, groups).await? {
+    let rows = stream::iter(lags_of(admin, groups).await?).map(|(group, lags)| async move {
         let (described, lag) = (admin.describe_group(&group).await?, lags.total());
-        rows.push([
+        anyhow::Ok([
             described.id.into(),
             described.kind.into(),
             described.state.into(),
@@ -149,8 +149,9 @@ async fn describe(output: Output, admin: &Admin, groups: Vec<String>) -> anyhow:
             described.coordinator.0.into(),
             described.members.len().into(),
             lag.into(),
-        ]);
-    }
+        ])
+    });
+    let rows: Vec<[Value; 7]> = rows.buffered(GROUPS_AT_ONCE).try_collect().await?;
     output.rows(["group", "type", "state", "assignor", "coordinator", "members", "lag"], rows)
 }
 
@@ -210,7 +211,7 @@ fn readers(described: &GroupDescription) -> BTreeMap<TopicPartition, String> {
 async fn offsets(output: Output, admin: &Admin, group: &str) -> anyhow::Result<()> {
     let described = admin.describe_group(group).await?;
     let readers = readers(&described);
-    let lags = lags_with_warning(admin, group).await?;
+    let (_, lags) = lags_of(admin, vec![group.to_owned()]).await?.pop().unwrap_or_default();
     let names: BTreeSet<&TopicPartition> = lags.committed.keys().chain(readers.keys()).collect();
     output.rows(
         ["topic", "partition", "offset", "end", "lag", "client"],
@@ -251,13 +252,6 @@ async fn delete_offsets(
     Ok(())
 }
 
-/// Reads the lags of a group, and tells the user if they are incomplete.
-async fn lags_with_warning(admin: &Admin, group: &str) -> anyhow::Result<Lags> {
-    let lags = Lags::of(admin, group).await?;
-    warn_of_failures(&format!("the lag of group {group}"), &lags.failures);
-    Ok(lags)
-}
-
 async fn exists(admin: &Admin, group: &str) -> anyhow::Result<bool> {
     Ok(group_state(admin, group).await? != "Dead")
 }
@@ -277,9 +271,12 @@ pub(crate) async fn lag(context: &Context, arguments: &LagArguments) -> anyhow::
 }
 
 async fn print_lag(output: Output, admin: &Admin, arguments: &LagArguments) -> anyhow::Result<()> {
-    let mut rows: Vec<[Value; 5]> = Vec::new();
-    for (group, lags) in lags_of(admin, arguments.groups.clone()).await? {
-        if lags.committed.is_empty() && !exists(admin, &group).await? {
+    let all = lags_of(admin, arguments.groups.clone()).await?;
+    let losses = Losses::read_fresh(admin.cluster()).await;
+    let mut rows: Vec<[Value; 6]> = Vec::new();
+    for (group, lags) in all {
+        let is_named = !arguments.groups.is_empty();
+        if is_named && lags.committed.is_empty() && !exists(admin, &group).await? {
             bail!("group {group} does not exist (\"ottla groups list\" shows those that do)");
         }
         for (name, committed) in &lags.committed {
@@ -289,8 +286,16 @@ async fn print_lag(output: Output, admin: &Admin, arguments: &LagArguments) -> a
                 name.partition.into(),
                 (*committed).into(),
                 lag_cell(output, &lags, name),
+                losses.of(&group, name, lags.gap(name)).into(),
             ]);
         }
     }
+    if losses.is_partial() && rows.iter().any(|[.., lost]| lost.is_null()) {
+        eprintln!("Warning: {}", HealthProblem::LossesUnknown);
+    }
+    if output.json || rows.iter().any(|[.., lost]| lost.as_i64() > Some(0)) {
+        return output.rows(["group", "topic", "partition", "offset", "lag", "lost"], rows);
+    }
+    let rows = rows.into_iter().map(|[shown @ .., _]| shown);
     output.rows(["group", "topic", "partition", "offset", "lag"], rows)
 }

@@ -13,11 +13,13 @@ use std::ffi::OsString;
 use clap::{Args, Subcommand};
 use ottla_client::admin::{Admin, NewTopic};
 use ottla_common::quantities::count_of;
+use ottla_operations::size_limit::RETENTION_BYTES;
 use ottla_protocol::error_code::ErrorCode;
 
 use crate::context::Context;
 use crate::key_values::config_pairs;
 use crate::output::Output;
+use crate::size_limit::print_size_limit;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum TopicsCommand {
@@ -132,6 +134,7 @@ async fn create(output: Output, admin: &Admin, arguments: &CreateArguments) -> a
     let minimum = configs.iter().rfind(|(key, _)| key == "min.insync.replicas");
     let minimum = minimum.and_then(|(_, value)| value.trim().parse::<i16>().ok());
     let mut failures = Vec::new();
+    let mut made = Vec::new();
     let done = if arguments.dry_run { "Would create" } else { "Created" };
     for (name, created) in admin.create_topics(&topics, arguments.dry_run).await? {
         match created {
@@ -152,8 +155,12 @@ async fn create(output: Output, admin: &Admin, arguments: &CreateArguments) -> a
                         count_of(factor, "replica")
                     );
                 }
+                made.push(name);
             }
         }
+    }
+    if !arguments.dry_run && configs.iter().any(|(key, _)| key == RETENTION_BYTES) {
+        print_size_limit(admin, &Vec::from_iter(made.iter().map(String::as_str)), true).await;
     }
     fail_if_any(&failures)
 }

@@ -5,6 +5,7 @@ use ottla_client::admin::{ConfigChange, ConfigResource, ElectionType, NewTopic};
 use ottla_client::units::config_value;
 use ottla_common::trash_requests::{RestoreOptions, TopicInTrash};
 use ottla_common::types::{BrokerId, TopicPartition};
+use ottla_operations::size_limit::{RETENTION_BYTES, SizeLimit};
 use ottla_operations::{configs, topics};
 use ottla_protocol::error_code::ErrorCode;
 
@@ -230,8 +231,15 @@ pub(super) async fn set_config(visit: &Visit, form: &mut Form) -> Outcome<Plan> 
         visit.command(&format!("configs {verb} {kind}")).argument(&resource.name).argument(&word);
     let effects = vec![effect(&key, &before, &value)];
     let is_destructive = key.contains("retention.") || key.ends_with("cleanup.policy");
-    let warning =
+    let mut warning =
         is_destructive.then(|| "Records that the new value does not keep are deleted.".to_owned());
+    if key == RETENTION_BYTES
+        && let (Some(warning), Ok(bytes)) = (&mut warning, value.parse())
+        && let Ok(Some(limit)) = SizeLimit::read(&admin, &[&resource.name], Some(bytes)).await
+    {
+        let excess = limit.warning().map(|text| format!("; {text}")).unwrap_or_default();
+        *warning = format!("{warning} {}{excess}.", limit.summary());
+    }
     let run = async move {
         configs::alter(&admin, resource, vec![change]).await?;
         Ok(Done { message: format!("Set {key} to {value}"), next })

@@ -106,8 +106,10 @@ fn offsets(visit: &Visit, group: &GroupRow, members: &[GroupMember]) -> Markup {
                 td.num { (number) }
                 td { (owners(members, &at.partition)) }
                 td {
-                    @if at.log.start > Some(at.committed) {
-                        (ui::status(Tone::Bad, "Overtaken by retention"))
+                    @let gap = at.log.start.map(|start| start - at.committed);
+                    @let lost = visit.snapshot().losses.of(&group.id, &at.partition, gap);
+                    @if let Some(lost @ 1..) = lost {
+                        (ui::status(Tone::Bad, &format!("Lost {}", text::count_of(lost, "offset"))))
                     } @else if waited_ms >= WAIT_SHOWN_FROM_MS {
                         (ui::status(
                             still_tone,

@@ -15,6 +15,7 @@ use ottla_common::kafka_client::ClientError;
 use ottla_common::types::{BrokerId, TopicPartition};
 use ottla_operations::bucket::BucketStatus;
 use ottla_operations::connect::ConnectClient;
+use ottla_operations::losses::Losses;
 use ottla_operations::mirror;
 use ottla_operations::rates::{Rate, TrafficReading};
 use ottla_protocol::error_code::ErrorCode;
@@ -74,7 +75,9 @@ impl SnapshotReader {
             snapshot.connect = poller.poll(&self.admin).await;
         }
         // Commits before ends, so that no commit seems to lie beyond the end of its log.
-        groups::read(&self.admin, &metadata, &mut snapshot).await;
+        let reading = groups::read(&self.admin, &metadata, &mut snapshot);
+        let ((), losses) = tokio::join!(reading, Losses::read_recent(self.admin.cluster()));
+        snapshot.losses = losses;
         let elapsed_s = self.read_offsets(&mut snapshot).await;
         if monotonic_ms() >= self.denied_until_ms {
             self.read_traffic(&mut snapshot).await;

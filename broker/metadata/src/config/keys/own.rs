@@ -39,6 +39,8 @@ config_keys! {
         "How long deleted topics and other discarded records stay in the trash; 0 for no trash.";
     Boolean "log.verify.cold.reads" = "true", Any, ClusterWide, Works:
         "Verify the checksums of records that are read from the disk rather than the page cache.";
+    Int "metrics.series.max" = "10000", AtLeast(1), ClusterWide, Works:
+        "Most partitions, and most offsets of groups, with series of their own on each broker.";
 }
 
 config_keys! {

@@ -5,10 +5,13 @@
 //! the leader keeps. The leader deletes by age only while its clock is trusted
 //! ([`crate::trusted_clock`]).
 
+use std::sync::Arc;
+
 use super::LogWriter;
 use crate::disk::discard::{Discard, Reason};
 use crate::error::StorageError;
 use crate::log_config::LogConfig;
+use crate::offsets::LogOffsets;
 use crate::segment::Segment;
 
 /// What the oldest segments are judged by.
@@ -21,6 +24,30 @@ pub struct RetentionLimits {
     /// The records stay in the bucket. So a segment is at least as old as its last write, and a
     /// timestamp in the future does not keep it, and all later ones, on the disk.
     pub is_local: bool,
+}
+
+impl RetentionLimits {
+    /// The limits that a leader applies.
+    pub fn of(config: &LogConfig, is_clock_trusted: bool) -> Self {
+        if !config.cleanup_delete {
+            return Self::default();
+        }
+        Self {
+            max_age_ms: Some(config.retention_ms).filter(|ms| is_clock_trusted && *ms >= 0),
+            max_bytes: u64::try_from(config.retention_bytes).ok(),
+            is_local: false,
+        }
+    }
+
+    /// This share of each limit.
+    #[must_use]
+    pub fn percent(self, percent: u8) -> Self {
+        Self {
+            max_age_ms: self.max_age_ms.map(|ms| ms / 100 * i64::from(percent)),
+            max_bytes: self.max_bytes.map(|bytes| bytes / 100 * u64::from(percent)),
+            ..self
+        }
+    }
 }
 
 impl LogWriter {
@@ -85,37 +112,8 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Why each of the oldest segments may go.
     pub(super) fn deletable(&self, limits: RetentionLimits, now_ms: i64) -> Vec<Reason> {
-        let offsets = self.offsets.get();
-        let high_watermark = offsets.high_watermark;
-        let segments = self.segments.list().load();
-        let mut bytes_left = self.segments.list().size_bytes();
-        let mut reasons = Vec::new();
-        for (number, segment) in segments.iter().enumerate() {
-            let next = segments.get(number + 1);
-            let end = next.map_or(offsets.end, |next| next.base_offset());
-            let size = segment.size();
-            let is_empty_active = next.is_none() && size == 0;
-            if end > high_watermark || is_empty_active {
-                break;
-            }
-            let is_too_much = |max: &u64| bytes_left > *max && bytes_left - size >= *max;
-            let too_much = limits.max_bytes.filter(is_too_much);
-            bytes_left -= size;
-            let written_ms = || if limits.is_local { segment.written_ms() } else { i64::MAX };
-            let age_ms = || now_ms.saturating_sub(segment.newest_ms().min(written_ms()));
-            reasons.push(if end <= offsets.start {
-                Reason::BeforeStart { log_start_offset: offsets.start }
-            } else if let Some(retention_ms) = limits.max_age_ms.filter(|max| age_ms() > *max) {
-                Reason::Age { age_ms: age_ms(), retention_ms, high_watermark }
-            } else if let Some(retention_bytes) = too_much {
-                Reason::Size { bytes_left, retention_bytes, high_watermark }
-            } else {
-                break;
-            });
-        }
-        reasons
+        deletable(&self.segments.list().load(), &self.offsets.get(), limits, now_ms)
     }
 
     /// Renames the files of a segment that is out of the list, with its producer snapshot.
@@ -130,4 +128,41 @@ impl LogWriter {
         self.segments.list().deleted().add(snapshot, due_ms);
         Ok(())
     }
+}
+
+/// Why each of the oldest of these segments may go.
+pub(crate) fn deletable(
+    segments: &[Arc<Segment>],
+    offsets: &LogOffsets,
+    limits: RetentionLimits,
+    now_ms: i64,
+) -> Vec<Reason> {
+    let high_watermark = offsets.high_watermark;
+    // Read once, since the active segment may grow.
+    let sizes: Vec<u64> = segments.iter().map(|segment| segment.size()).collect();
+    let mut bytes_left: u64 = sizes.iter().sum();
+    let mut reasons = Vec::new();
+    for (number, (segment, size)) in segments.iter().zip(sizes).enumerate() {
+        let next = segments.get(number + 1);
+        let end = next.map_or(offsets.end, |next| next.base_offset());
+        let is_empty_active = next.is_none() && size == 0;
+        if end > high_watermark || is_empty_active {
+            break;
+        }
+        let is_too_much = |max: &u64| bytes_left > *max && bytes_left - size >= *max;
+        let too_much = limits.max_bytes.filter(is_too_much);
+        bytes_left -= size;
+        let written_ms = || if limits.is_local { segment.written_ms() } else { i64::MAX };
+        let age_ms = || now_ms.saturating_sub(segment.newest_ms().min(written_ms()));
+        reasons.push(if end <= offsets.start {
+            Reason::BeforeStart { log_start_offset: offsets.start }
+        } else if let Some(retention_ms) = limits.max_age_ms.filter(|max| age_ms() > *max) {
+            Reason::Age { age_ms: age_ms(), retention_ms, high_watermark }
+        } else if let Some(retention_bytes) = too_much {
+            Reason::Size { bytes_left, retention_bytes, high_watermark }
+        } else {
+            break;
+        });
+    }
+    reasons
 }

@@ -8,7 +8,9 @@ use ottla_client::admin::Admin;
 use ottla_client::units;
 use ottla_common::quantities::count_of;
 use ottla_common::text::with_causes;
-use ottla_operations::health::{ANSWER_TIMEOUT, HealthProblem, HealthReport, coordinator_problems};
+use ottla_operations::health::{
+    ANSWER_TIMEOUT, HealthProblem, HealthReport, coordinator_problems, group_warnings,
+};
 use serde_json::json;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -56,6 +58,11 @@ pub(crate) async fn run(context: &Context, arguments: &HealthArguments) -> anyho
         };
         if arguments.ensemble && report.brokers > 0 {
             report.problems.append(&mut warnings);
+        }
+        if let Some(admin) = &admin
+            && (report.problems.is_empty() || is_last && report.brokers > 0)
+        {
+            warnings.extend(group_warnings(admin).await);
         }
         let Some(first) = report.problems.first() else {
             return print(context.output, &report, &warnings);
@@ -115,8 +122,16 @@ fn print(output: Output, report: &HealthReport, warnings: &[HealthProblem]) -> a
         }));
     }
     // Unlike an empty list in JSON, the text claims nothing about the coordinators.
-    for warning in warnings.iter().filter(|each| **each != HealthProblem::CoordinatorsUnknown) {
-        eprintln!("Warning: {}; stop no other coordinator", printable(&warning.to_string()));
+    let mut shown = warnings.iter().filter(|each| **each != HealthProblem::CoordinatorsUnknown);
+    for warning in shown.by_ref().take(PRINTED_MAX) {
+        let advice = match warning {
+            HealthProblem::Retention(_) | HealthProblem::LossesUnknown => "",
+            _ => "; stop no other coordinator",
+        };
+        eprintln!("Warning: {}{advice}", printable(&warning.to_string()));
+    }
+    if let more @ 1.. = shown.count() {
+        eprintln!("and {} (--json lists all)", count_of(more, "more warning"));
     }
     if problems.is_empty() {
         let (brokers, partitions) =

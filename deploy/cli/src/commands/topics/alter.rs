@@ -10,6 +10,7 @@ use ottla_operations::topics::add_partitions;
 use ottla_operations::{configs, replication_factor};
 
 use crate::output::Output;
+use crate::size_limit::print_size_limit;
 
 /// Flags of `ottla topics alter`.
 #[derive(Args, Debug)]
@@ -40,6 +41,7 @@ pub(crate) async fn run(
     if let Some(partitions) = arguments.partitions {
         add_partitions(admin, topic, partitions, None).await?;
         output.done(format_args!("Topic {topic} now has {partitions} partitions"))?;
+        print_size_limit(admin, &[topic], false).await;
     }
     match arguments.replication_factor {
         Some(factor) => change_factor(output, admin, arguments, factor.into()).await,
@@ -79,7 +81,9 @@ async fn change_factor(
         return Ok(());
     }
     announced(|| "the replicas to be in sync".to_owned(), wait(output, admin, &plan)).await?;
-    output.done(format_args!("Topic {topic} now has replication factor {factor}"))
+    output.done(format_args!("Topic {topic} now has replication factor {factor}"))?;
+    print_size_limit(admin, &[topic], false).await;
+    Ok(())
 }
 
 async fn wait(output: Output, admin: &Admin, plan: &Plan) -> anyhow::Result<()> {

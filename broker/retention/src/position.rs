@@ -1,0 +1,320 @@
+//! One group's position in one partition, followed from round to round: its lag, the offsets that
+//! were deleted before it read them, and whether more are about to be.
+//!
+//! Every such offset is counted, once. A loss is also *reported*, in the log, in health and to the
+//! alert, unless DeleteRecords asked for it, or the group has abandoned the partition: its members
+//! read other topics, or it has no members and has not moved since its previous loss.
+
+#[cfg(test)]
+mod tests;
+
+use std::ops::Range;
+
+use serde::{Deserialize, Serialize};
+
+use crate::limits::{COMMIT_DELAY_MS, LOSS_MEMORY_MS};
+use crate::start_history::{LogReport, Miss};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Members {
+    /// Also while consumers assign partitions to themselves.
+    None,
+    Subscribed,
+    /// They subscribe only to other topics.
+    Elsewhere,
+}
+
+/// The commit from which a group has only moved forward. A group may be overtaken there and commit
+/// again before any round has seen it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FirstCommit {
+    pub offset: i64,
+    /// Wall time; 0 if it is unknown.
+    pub at_ms: i64,
+    /// Whether it was made before this coordinator took over.
+    pub is_loaded: bool,
+}
+
+/// What the coordinator knows of a group in a partition.
+#[derive(Clone, Copy, Debug)]
+pub struct Progress {
+    /// The committed offset, or the start offset of a share group.
+    pub offset: i64,
+    /// The later offsets that a share group has finished.
+    pub finished: i64,
+    pub first: FirstCommit,
+    pub members: Members,
+}
+
+/// The records that directly follow an offset. Markers, aborted records and the gaps that
+/// compaction leaves have offsets, but are neither lag nor loss.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecordCount {
+    pub from: i64,
+    pub until: i64,
+    /// No record lies between `from` and this offset.
+    pub first_record: i64,
+    pub records: i64,
+    /// The high watermark that ended the count; `None` if appends would not change it.
+    pub end: Option<i64>,
+}
+
+/// The input of one round.
+#[derive(Clone, Copy, Debug)]
+pub struct Observation<'a> {
+    pub share_group: Option<&'a str>,
+    pub progress: Progress,
+    /// Read after `progress`.
+    pub log: &'a LogReport,
+    pub count: Option<RecordCount>,
+    pub monotonic_ms: u64,
+    pub wall_time_ms: i64,
+}
+
+impl Observation<'_> {
+    /// The misses that may be this group's.
+    fn misses(&self) -> impl Iterator<Item = &Miss> {
+        self.log.misses.iter().filter(|miss| miss.group.as_deref() == self.share_group)
+    }
+}
+
+/// Offsets that were deleted before the group read them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Loss {
+    /// By retention, or for a cause that the leader does not know.
+    pub expired: i64,
+    /// By DeleteRecords.
+    pub trimmed: i64,
+}
+
+/// What a round has found.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct NewLoss {
+    pub expired: i64,
+    /// The expired offsets to report now, with earlier ones that were not reported.
+    pub reported: i64,
+    /// Only of the first trim that passes the group.
+    pub trimmed: i64,
+}
+
+/// A group that reaches `offset` within [`COMMIT_DELAY_MS`] keeps up, however short the retention.
+#[derive(Clone, Copy, Debug)]
+struct Risk {
+    offset: i64,
+    since_ms: u64,
+    is_confirmed: bool,
+}
+
+#[derive(Debug, Default)]
+pub struct Position {
+    /// `None` before the first round.
+    previous: Option<Progress>,
+    log_start: i64,
+    /// The offsets before this one were read, have no records, or are counted as lost.
+    settled: i64,
+    count: Option<RecordCount>,
+    lag: i64,
+    /// Since when the group has had unread records, and has not moved.
+    waiting_since_ms: Option<u64>,
+    loss: Loss,
+    /// When the group last lost offsets, or stood before the start.
+    behind_at_ms: u64,
+    /// Whether retention has passed the group since it last moved.
+    is_overtaken: bool,
+    unreported: i64,
+    reported_at_ms: Option<u64>,
+    risk: Option<Risk>,
+}
+
+impl Position {
+    pub fn lag(&self) -> i64 {
+        self.lag
+    }
+
+    pub fn loss(&self) -> Loss {
+        self.loss
+    }
+
+    /// When a loss was last reported, if that was within a day.
+    pub fn reported_at_ms(&self) -> Option<u64> {
+        self.reported_at_ms
+    }
+
+    pub fn is_at_risk(&self) -> bool {
+        self.risk.is_some_and(|risk| risk.is_confirmed)
+    }
+
+    /// Whether the group has had time to commit some of its lag, and has not.
+    pub fn is_stalled(&self, now_ms: u64) -> bool {
+        self.waiting_since_ms.is_some_and(|since_ms| now_ms >= since_ms + COMMIT_DELAY_MS)
+    }
+
+    /// The lowest offset whose history the next round needs.
+    pub fn lowest_offset(&self, progress: &Progress) -> i64 {
+        match &self.previous {
+            Some(previous) if !is_rewound(previous, progress) => self.settled,
+            _ => 0,
+        }
+    }
+
+    /// The count of an earlier round, if the group has not moved since.
+    pub fn known_count(&self, progress: &Progress) -> Option<RecordCount> {
+        self.count.filter(|count| count.from == progress.offset.max(self.log_start))
+    }
+
+    pub fn observe(&mut self, seen: &Observation<'_>) -> NewLoss {
+        let Observation { progress, log, monotonic_ms: now_ms, .. } = *seen;
+        let came_from = match self.previous.replace(progress) {
+            None => self.begin(seen),
+            Some(previous) if is_rewound(&previous, &progress) => {
+                // A group that is reset to an offset before the start loses nothing by that.
+                self.settled = progress.first.offset.max(self.log_start);
+                previous.offset
+            }
+            Some(previous) => previous.offset,
+        };
+        let has_moved = came_from != progress.offset;
+        self.observe_lag(seen, has_moved);
+        // A member may have read more than it has committed.
+        let is_reading = progress.members == Members::Subscribed && !self.is_stalled(now_ms);
+        let found = self.observe_loss(seen, came_from, is_reading);
+        if let Some(count) = self.count.filter(|count| count.from <= self.settled) {
+            self.settled = self.settled.max(count.first_record);
+        }
+        // After an unclean election, other records get these offsets.
+        self.settled = self.settled.min(log.end.max(log.start).max(progress.offset));
+        self.observe_risk(seen, is_reading);
+        self.reported_at_ms.take_if(|at_ms| now_ms >= *at_ms + LOSS_MEMORY_MS);
+        if progress.offset < log.start || found.reported > 0 {
+            self.behind_at_ms = now_ms;
+        } else if now_ms >= self.behind_at_ms + LOSS_MEMORY_MS {
+            self.loss = Loss::default();
+        }
+        found
+    }
+
+    /// Sets the state as of the earliest known moment, and returns the group's offset then.
+    fn begin(&mut self, seen: &Observation<'_>) -> i64 {
+        let Observation { progress: Progress { first, members, .. }, log, .. } = *seen;
+        let own_misses = seen.misses().filter(|miss| miss.group.is_some());
+        let offset = own_misses.map(|miss| miss.offset).fold(first.offset, i64::min);
+        // Members that are stuck commit the same offset again and again.
+        let age_ms = match members {
+            Members::Subscribed => u64::MAX,
+            _ => seen.wall_time_ms.saturating_sub(first.at_ms).max(0).unsigned_abs(),
+        };
+        self.settled = offset;
+        if log.start - offset == 1 {
+            // Probably the marker after the group's last record.
+            self.settled = log.start;
+        }
+        let start = log.start_as_of(age_ms);
+        if first.is_loaded {
+            // The previous coordinator has reported this part.
+            self.lose(offset..start, i64::MAX, seen);
+            (self.unreported, self.is_overtaken) = (self.loss.expired, self.loss.expired > 0);
+        }
+        self.settled = self.settled.max(start);
+        offset
+    }
+
+    fn observe_lag(&mut self, seen: &Observation<'_>, has_moved: bool) {
+        let Observation { progress, log, .. } = *seen;
+        let from = progress.offset.max(log.start);
+        self.log_start = log.start;
+        self.count = seen.count.or(self.count).filter(|count| count.from == from);
+        self.count.take_if(|count| count.end.unwrap_or(count.until) > log.end);
+        self.lag = lag(&progress, log, self.count);
+        let has_unread = self.lag > 0 || self.settled.max(progress.offset) < log.start;
+        if has_moved || !has_unread {
+            self.waiting_since_ms = None;
+        }
+        if has_unread {
+            self.waiting_since_ms.get_or_insert(seen.monotonic_ms);
+        }
+    }
+
+    fn observe_loss(
+        &mut self,
+        seen: &Observation<'_>,
+        came_from: i64,
+        is_reading: bool,
+    ) -> NewLoss {
+        let Observation { progress, log, .. } = *seen;
+        let (before, has_moved) = (self.loss, came_from != progress.offset);
+        let is_active = has_moved || progress.members == Members::Subscribed;
+        let has_returned = is_active && seen.misses().any(|miss| miss.offset == came_from);
+        for miss in seen.misses() {
+            // A fetch before the group's last known position was another reader's.
+            let is_own = miss.group.is_some() || miss.offset >= self.settled.min(came_from);
+            if is_own && (miss.offset < progress.offset || is_reading) {
+                self.lose(miss.offset..miss.start, miss.count, seen);
+            }
+        }
+        if !is_reading {
+            let unfinished = (log.start - progress.offset).saturating_sub(progress.finished).max(1);
+            self.lose(progress.offset..log.start, unfinished, seen);
+        }
+        self.settled = self.settled.max(progress.offset);
+
+        let expired = self.loss.expired - before.expired;
+        let trimmed = if before.trimmed == 0 { self.loss.trimmed } else { 0 };
+        let is_first = progress.members == Members::None && !self.is_overtaken;
+        let is_reported = has_returned || (expired > 0 && (is_active || is_first));
+        self.unreported += expired;
+        let reported = if is_reported { self.unreported } else { 0 };
+        if reported > 0 {
+            self.reported_at_ms = Some(seen.monotonic_ms);
+        }
+        if is_reported || has_moved {
+            self.unreported = 0;
+        }
+        self.is_overtaken =
+            progress.offset < log.start && (expired > 0 || (self.is_overtaken && !has_moved));
+        NewLoss { expired, reported, trimmed }
+    }
+
+    /// Counts up to `count_max` of these offsets as lost, unless they are settled.
+    fn lose(&mut self, offsets: Range<i64>, count_max: i64, seen: &Observation<'_>) {
+        let from = offsets.start.max(self.settled);
+        if from >= offsets.end {
+            return;
+        }
+        let count = (offsets.end - from).min(count_max);
+        let trimmed = (seen.log.trimmed_to - from).clamp(0, count);
+        self.loss.trimmed += trimmed;
+        self.loss.expired += count - trimmed;
+        (self.settled, self.behind_at_ms) = (offsets.end, seen.monotonic_ms);
+    }
+
+    fn observe_risk(&mut self, seen: &Observation<'_>, is_reading: bool) {
+        let Observation { progress, log, monotonic_ms: now_ms, .. } = *seen;
+        let is_abandoned = match progress.members {
+            Members::None => self.is_overtaken,
+            Members::Subscribed => false,
+            Members::Elsewhere => true,
+        };
+        let next_offset = self.settled.max(log.start);
+        if is_abandoned || self.lag == 0 || next_offset >= log.at_risk_before {
+            self.risk = None;
+            return;
+        }
+        self.risk.take_if(|risk| !risk.is_confirmed && self.settled >= risk.offset);
+        let new = Risk { offset: log.at_risk_before, since_ms: now_ms, is_confirmed: false };
+        let risk = self.risk.get_or_insert(new);
+        risk.is_confirmed |= !is_reading || now_ms >= risk.since_ms + COMMIT_DELAY_MS;
+    }
+}
+
+/// The records that the log still has, and the group has not read. Offsets that were not counted
+/// are taken for records, so the result is never too low.
+pub fn lag(progress: &Progress, log: &LogReport, count: Option<RecordCount>) -> i64 {
+    let (records, until) =
+        count.map_or((0, progress.offset.max(log.start)), |count| (count.records, count.until));
+    let unfinished = (log.end - progress.offset).saturating_sub(progress.finished);
+    (records + (log.end - until).max(0)).min(unfinished).max(0)
+}
+
+fn is_rewound(previous: &Progress, now: &Progress) -> bool {
+    now.offset < previous.offset || (now.first != previous.first && !now.first.is_loaded)
+}

@@ -1,0 +1,259 @@
+//! A partition, its leader and one group, through the rounds of a coordinator.
+
+use super::*;
+use crate::limits::LEADER_MEMORY_MS;
+use crate::start_history::StartHistory;
+
+const ROUND_MS: u64 = 10_000;
+const NOTHING: NewLoss = NewLoss { expired: 0, reported: 0, trimmed: 0 };
+
+struct World {
+    now_ms: u64,
+    start: i64,
+    end: i64,
+    at_risk_before: i64,
+    history: StartHistory,
+    share_group: Option<&'static str>,
+    progress: Progress,
+    committed_at_ms: i64,
+    count: Option<RecordCount>,
+    position: Position,
+}
+
+impl World {
+    /// The group is at offset 10 of 1,000, and no round has seen it.
+    fn new(members: Members) -> Self {
+        let mut history = StartHistory::default();
+        history.note_start(0, true, 0);
+        let first = FirstCommit { offset: 10, at_ms: 0, is_loaded: false };
+        Self {
+            now_ms: 0,
+            start: 0,
+            end: 1000,
+            at_risk_before: 0,
+            history,
+            share_group: None,
+            progress: Progress { offset: 10, finished: 0, first, members },
+            committed_at_ms: 0,
+            count: None,
+            position: Position::default(),
+        }
+    }
+
+    fn observed(members: Members) -> Self {
+        let mut world = Self::new(members);
+        assert_eq!(world.round(), NOTHING);
+        world
+    }
+
+    fn round(&mut self) -> NewLoss {
+        self.now_ms += ROUND_MS;
+        self.history.note_start(self.start, true, self.now_ms);
+        let lowest = self.position.lowest_offset(&self.progress);
+        let log = self.history.report(lowest, self.end, self.now_ms).unwrap();
+        self.position.observe(&Observation {
+            share_group: self.share_group,
+            progress: self.progress,
+            log: &LogReport { at_risk_before: self.at_risk_before, ..log },
+            count: self.count.take(),
+            monotonic_ms: self.now_ms,
+            wall_time_ms: i64::try_from(self.now_ms).unwrap(),
+        })
+    }
+
+    fn delete_before(&mut self, offset: i64) {
+        (self.start, self.now_ms) = (offset, self.now_ms + 1);
+        self.history.note_start(offset, true, self.now_ms);
+    }
+
+    fn miss(&mut self, offset: i64) {
+        self.history.note_miss(Miss::of_fetch(offset, self.start), self.now_ms);
+    }
+
+    fn commit(&mut self, offset: i64) {
+        self.now_ms += 1;
+        let at_ms = i64::try_from(self.now_ms).unwrap();
+        if offset < self.progress.offset {
+            self.progress.first = FirstCommit { offset, at_ms, is_loaded: false };
+        }
+        (self.progress.offset, self.committed_at_ms) = (offset, at_ms);
+    }
+
+    fn change_coordinator(&mut self) {
+        let (offset, at_ms) = (self.progress.offset, self.committed_at_ms);
+        self.progress.first = FirstCommit { offset, at_ms, is_loaded: true };
+        self.position = Position::default();
+    }
+}
+
+fn reported(count: i64) -> NewLoss {
+    NewLoss { expired: count, reported: count, trimmed: 0 }
+}
+
+#[test]
+fn a_stopped_group_is_warned_then_reported_once_and_again_when_it_returns() {
+    let mut world = World::observed(Members::None);
+    world.at_risk_before = 1000;
+    assert_eq!((world.round(), world.position.is_at_risk()), (NOTHING, true));
+    world.delete_before(400);
+    assert_eq!((world.round(), world.position.lag()), (reported(390), 600));
+    world.delete_before(900);
+    // Another reader's fetch does not make the group active.
+    world.miss(10);
+    assert_eq!(world.round(), NewLoss { expired: 500, ..NOTHING });
+    world.now_ms += LOSS_MEMORY_MS;
+    assert_eq!(world.round(), NOTHING);
+    assert_eq!((world.position.reported_at_ms(), world.position.is_at_risk()), (None, false));
+    world.miss(10);
+    world.commit(1000);
+    assert_eq!(world.round(), NewLoss { reported: 500, ..NOTHING });
+    assert_eq!(world.position.loss().expired, 890);
+    world.now_ms += LOSS_MEMORY_MS;
+    assert_eq!((world.round(), world.position.loss()), (NOTHING, Loss::default()));
+}
+
+#[test]
+fn a_consumer_that_jumps_between_two_rounds_is_reported() {
+    for mut world in [World::observed(Members::Subscribed), World::new(Members::None)] {
+        world.delete_before(400);
+        world.miss(50);
+        world.commit(1000);
+        assert_eq!((world.round(), world.round()), (reported(350), NOTHING));
+    }
+}
+
+#[test]
+fn a_member_that_is_stuck_is_reported_even_if_the_log_is_empty() {
+    let mut world = World::observed(Members::Subscribed);
+    world.delete_before(1000);
+    assert_eq!(world.round(), NOTHING, "it may be about to commit");
+    world.now_ms += COMMIT_DELAY_MS;
+    assert_eq!(world.round(), reported(990));
+}
+
+#[test]
+fn members_that_keep_up_raise_nothing_although_they_commit_after_the_deletion() {
+    let mut world = World::observed(Members::Subscribed);
+    for _ in 0..20 {
+        world.commit(world.end);
+        world.end += 100;
+        world.delete_before(world.end - 50);
+        world.at_risk_before = world.end - 10;
+        world.miss(0);
+        assert_eq!((world.round(), world.position.is_at_risk()), (NOTHING, false));
+    }
+}
+
+#[test]
+fn slow_members_are_at_risk_until_they_are_past_the_old_records() {
+    let mut world = World::observed(Members::Subscribed);
+    world.at_risk_before = 200;
+    for offset in 11..16 {
+        assert!(!world.position.is_at_risk());
+        world.commit(offset);
+        world.round();
+    }
+    assert!(world.position.is_at_risk());
+    world.commit(200);
+    assert_eq!((world.round(), world.position.is_at_risk()), (NOTHING, false));
+}
+
+#[test]
+fn trims_and_topics_that_the_group_has_left_are_counted_and_not_reported() {
+    let mut world = World::observed(Members::None);
+    world.history.note_trim(100);
+    world.delete_before(100);
+    assert_eq!(world.round(), NewLoss { trimmed: 90, ..NOTHING });
+    world.delete_before(300);
+    assert_eq!(world.round(), reported(200));
+    assert_eq!(world.position.loss(), Loss { expired: 200, trimmed: 90 });
+
+    let mut world = World::observed(Members::Elsewhere);
+    world.delete_before(100);
+    assert_eq!(world.round(), NewLoss { expired: 90, ..NOTHING });
+}
+
+#[test]
+fn markers_and_compacted_records_are_neither_lag_nor_loss() {
+    let mut world = World::observed(Members::None);
+    let (until, end) = (1000, Some(1000));
+    world.count = Some(RecordCount { from: 10, until, first_record: 999, records: 1, end });
+    assert_eq!((world.round(), world.position.lag()), (NOTHING, 1));
+    world.delete_before(999);
+    assert_eq!(world.round(), NOTHING);
+    world.delete_before(1000);
+    assert_eq!(world.round(), reported(1));
+}
+
+#[test]
+fn a_commit_before_the_start_is_no_loss() {
+    for is_observed in [false, true] {
+        let mut world = World::new(Members::None);
+        world.commit(1000);
+        world.delete_before(500);
+        assert!(!is_observed || world.round() == NOTHING);
+        world.commit(0);
+        assert_eq!(world.round(), NOTHING);
+        world.miss(0);
+        world.commit(1000);
+        assert_eq!((world.round(), world.position.loss()), (NOTHING, Loss::default()));
+    }
+}
+
+#[test]
+fn a_new_coordinator_reports_a_recent_loss_and_only_shows_an_old_one() {
+    let mut world = World::observed(Members::None);
+    world.delete_before(400);
+    world.change_coordinator();
+    assert_eq!(world.round(), reported(390));
+    world.now_ms += LEADER_MEMORY_MS;
+    world.delete_before(500);
+    world.change_coordinator();
+    assert_eq!((world.round().reported, world.position.loss().expired), (0, 490));
+}
+
+#[test]
+fn a_share_group_loses_only_what_it_had_not_finished() {
+    for mut world in [World::observed(Members::Subscribed), World::new(Members::Subscribed)] {
+        world.share_group = Some("workers");
+        world.delete_before(400);
+        world.miss(20);
+        for (group, count) in [("others", 9), ("workers", 3)] {
+            let miss = Miss { group: Some(group.to_owned()), count, ..Miss::of_fetch(10, 400) };
+            world.history.note_miss(miss, world.now_ms);
+        }
+        world.commit(400);
+        world.progress.first = FirstCommit { offset: 400, at_ms: 0, is_loaded: true };
+        assert_eq!((world.round(), world.round()), (reported(3), NOTHING));
+    }
+}
+
+#[test]
+fn each_offset_that_a_consumer_misses_is_counted_once() {
+    for seed in 0..500 {
+        let mut random = fastrand::Rng::with_seed(seed);
+        let members = if random.bool() { Members::None } else { Members::Subscribed };
+        let mut world = World::observed(members);
+        let (mut missed, mut counted, mut reported) = (0, 0, 0);
+        // It ends with a fetch and a round.
+        for action in Vec::from_iter((0..200).map(|_| random.u8(..5)).chain([3, 4])) {
+            let offset = world.progress.offset;
+            match action {
+                0 => world.end += random.i64(0..100),
+                1 => world.delete_before(random.i64(world.start..=world.end)),
+                2 | 3 if offset < world.start => {
+                    missed += world.start - offset;
+                    world.miss(offset);
+                    world.commit(if random.bool() { world.start } else { world.end });
+                }
+                2 | 3 => world.commit(random.i64(offset..=world.end)),
+                _ => {
+                    let found = world.round();
+                    counted += found.expired;
+                    reported += found.reported;
+                }
+            }
+        }
+        assert_eq!((counted, reported), (missed, missed), "seed {seed}");
+    }
+}

@@ -1,0 +1,122 @@
+//! Follows the lag and the losses of the groups that this broker coordinates, wherever their
+//! partitions are. The metrics, `/health` and the tools read the report of the last round.
+//!
+//! A round reads the groups' offsets (`commits`), asks each leader once about its partitions
+//! (`probe`), and passes both to the rules in `ottla_retention` (`positions`).
+
+mod commits;
+mod positions;
+pub(crate) mod probe;
+pub(crate) mod report;
+mod unread;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use ottla_common::clock::monotonic_ms;
+use ottla_common::shutdown::Shutdown;
+use ottla_common::tasks;
+use ottla_common::types::BrokerId;
+use ottla_metadata::watcher::ImageHandle;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::groups::Groups;
+use crate::peers::Peers;
+use crate::replication::replica_manager::ReplicaManager;
+use crate::share::state_client::StateClient;
+use positions::Positions;
+use probe::{Probe, ProbeAnswer, Prober};
+use report::LagReport;
+
+/// The time between two rounds if nobody asks for one.
+const ROUND_INTERVAL: Duration = Duration::from_secs(10);
+
+/// How long another broker may take. Its partitions' lag is unknown then.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long a scrape or a tool waits for a new round before it takes the previous report.
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Where a round reads.
+pub(crate) struct LagSources {
+    pub image: ImageHandle,
+    pub groups: Groups,
+    pub share_state: StateClient,
+    pub peers: Peers,
+}
+
+pub(crate) struct LagWatch {
+    pub prober: Prober,
+    /// The number of requests for a round.
+    requests: watch::Sender<u64>,
+    /// The last report, and the number of requests before its round began.
+    latest: watch::Sender<(u64, Arc<LagReport>)>,
+}
+
+impl LagWatch {
+    pub(crate) fn new(replicas: Arc<ReplicaManager>) -> Self {
+        let report = LagReport { at_ms: monotonic_ms(), ..LagReport::default() };
+        let latest = watch::Sender::new((0, Arc::new(report)));
+        Self { prober: Prober::new(replicas), requests: watch::Sender::new(0), latest }
+    }
+
+    pub(crate) fn report(&self) -> Arc<LagReport> {
+        self.latest.borrow().1.clone()
+    }
+
+    /// Waits briefly for a round that begins after this call.
+    pub(crate) async fn refresh(&self) {
+        self.requests.send_modify(|count| *count += 1);
+        let (request, mut latest) = (*self.requests.borrow(), self.latest.subscribe());
+        let _ = timeout(REFRESH_TIMEOUT, latest.wait_for(|(served, _)| *served >= request)).await;
+    }
+
+    pub(crate) async fn run(self: Arc<Self>, sources: LagSources, shutdown: Shutdown) {
+        let (mut positions, mut requests) = (Positions::default(), self.requests.subscribe());
+        let rounds = async {
+            loop {
+                let (served, began) = (*requests.borrow_and_update(), Instant::now());
+                let report = self.round(&sources, &mut positions).await;
+                self.latest.send_replace((served, Arc::new(report)));
+                // However often clients ask, rounds take at most half of the time.
+                sleep(began.elapsed().min(ROUND_INTERVAL)).await;
+                let _ = timeout(ROUND_INTERVAL, requests.changed()).await;
+            }
+        };
+        tokio::select! {
+            () = shutdown.stopped() => {}
+            () = rounds => {}
+        }
+    }
+
+    async fn round(&self, sources: &LagSources, positions: &mut Positions) -> LagReport {
+        let image = sources.image.load();
+        let commits = commits::read(sources, &image, ANSWER_TIMEOUT).await;
+        let probes = tasks::block_in_place(|| {
+            positions.take_commits(commits);
+            positions.probes(&image)
+        });
+        let mut asking = Vec::new();
+        for (leader, probes) in probes {
+            asking.push(self.ask(&sources.peers, leader, probes));
+        }
+        let answers = join_all(asking).await.into_iter().flatten();
+        let answers: HashMap<_, _> = answers.map(|answer| (answer.id, answer)).collect();
+        let wall_time_ms = sources.groups.now().wall_time_ms;
+        tasks::block_in_place(|| positions.observe(&answers, monotonic_ms(), wall_time_ms))
+    }
+
+    async fn ask(&self, peers: &Peers, leader: BrokerId, probes: Vec<Probe>) -> Vec<ProbeAnswer> {
+        if leader != peers.own_id()
+            && let Ok(Some(answers)) =
+                timeout(ANSWER_TIMEOUT, probe::send(peers, leader, &probes)).await
+        {
+            return answers;
+        }
+        // If the leader is silent or of an older release, a follower here knows at least the lag.
+        self.prober.answer(probes).await
+    }
+}

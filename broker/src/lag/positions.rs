@@ -1,0 +1,173 @@
+//! The positions of all groups of this broker, kept from round to round.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use ottla_common::quantities::count_of;
+use ottla_common::types::{BrokerId, TopicId};
+use ottla_groups::shard::GroupPartition;
+use ottla_metadata::image::MetadataImage;
+use ottla_retention::position::{self, Members, NewLoss, Observation, Position};
+use tracing::{info, warn};
+
+use super::commits::Commits;
+use super::probe::{Probe, ProbeAnswer};
+use super::report::{LagReport, PartitionLag, TopicLag};
+
+/// A group without members counts as active for this long after a commit.
+const ACTIVE_MS: i64 = 3_600_000;
+
+type Answers = HashMap<(TopicId, i32), ProbeAnswer>;
+
+struct Followed {
+    /// Without progress while that is unknown.
+    read: GroupPartition,
+    position: Position,
+}
+
+#[derive(Default)]
+pub(super) struct Positions {
+    /// In each shard, the partitions of one group and topic follow one another.
+    shards: BTreeMap<i32, Vec<Followed>>,
+    unreadable_shards: usize,
+    lost_offsets: u64,
+}
+
+fn key_of(read: &GroupPartition) -> (Arc<str>, TopicId, i32) {
+    (read.group.clone(), read.topic_id, read.name.partition)
+}
+
+impl Positions {
+    /// Forgets the shards that have moved, and the offsets that were deleted.
+    pub(super) fn take_commits(&mut self, commits: Commits) {
+        let mut earlier = std::mem::take(&mut self.shards);
+        self.unreadable_shards = commits.iter().filter(|(_, found)| found.is_none()).count();
+        for (shard, found) in commits {
+            let mut all = earlier.remove(&shard).unwrap_or_default();
+            if let Some(found) = found {
+                let known = all.into_iter().map(|known| (key_of(&known.read), known.position));
+                let mut known: HashMap<_, _> = known.collect();
+                let follow = |read| Followed {
+                    position: known.remove(&key_of(&read)).unwrap_or_default(),
+                    read,
+                };
+                all = found.into_iter().map(follow).collect();
+            } else {
+                all.iter_mut().for_each(|followed| followed.read.progress = None);
+            }
+            self.shards.insert(shard, all);
+        }
+    }
+
+    /// One probe for each partition that has a leader, however many groups read it.
+    pub(super) fn probes(&self, image: &MetadataImage) -> HashMap<BrokerId, Vec<Probe>> {
+        let mut probes = HashMap::new();
+        for Followed { read, position } in self.shards.values().flatten() {
+            let Some(progress) = &read.progress else { continue };
+            let id = (read.topic_id, read.name.partition);
+            let probe = probes.entry(id).or_insert_with(|| {
+                let topic = read.name.topic.to_string();
+                Probe { topic, id, lowest: i64::MAX, counts: BTreeMap::new() }
+            });
+            probe.lowest = probe.lowest.min(position.lowest_offset(progress));
+            let known = position.known_count(progress);
+            if known.is_none_or(|count| count.end.is_some()) {
+                let known_end = known.and_then(|count| count.end);
+                let end = probe.counts.entry(progress.offset).or_insert(known_end);
+                *end = known_end.min(*end);
+            }
+        }
+        let mut by_leader: HashMap<BrokerId, Vec<Probe>> = HashMap::new();
+        for ((topic_id, number), probe) in probes {
+            let leader = image.topic_by_id(topic_id).and_then(|of| of.partition(number)?.leader);
+            if let Some(leader) = leader {
+                by_leader.entry(leader).or_default().push(probe);
+            }
+        }
+        by_leader
+    }
+
+    /// Also logs the losses.
+    pub(super) fn observe(
+        &mut self,
+        answers: &Answers,
+        at_ms: u64,
+        wall_time_ms: i64,
+    ) -> LagReport {
+        let is_same = |one: &Followed, other: &Followed| {
+            one.read.topic_id == other.read.topic_id && one.read.group == other.read.group
+        };
+        let mut topics = Vec::new();
+        for of_topic in self.shards.values_mut().flat_map(|all| all.chunk_by_mut(is_same)) {
+            let observe = |followed: &mut Followed| followed.observe(answers, at_ms, wall_time_ms);
+            let (partitions, losses): (Vec<_>, Vec<_>) = of_topic.iter_mut().map(observe).unzip();
+            let [Followed { read, .. }, ..] = &*of_topic else { continue };
+            self.lost_offsets += losses.iter().map(|loss| loss.expired.unsigned_abs()).sum::<u64>();
+            log_losses(read, &losses);
+            let is_recent = |followed: &Followed| {
+                wall_time_ms.saturating_sub(followed.read.committed_at_ms) < ACTIVE_MS
+            };
+            topics.push(TopicLag {
+                group: read.group.clone(),
+                topic: read.name.topic.clone(),
+                is_shared: read.is_shared,
+                is_active: read.members == Members::Subscribed || of_topic.iter().any(is_recent),
+                partitions,
+            });
+        }
+        let Self { unreadable_shards, lost_offsets, .. } = *self;
+        LagReport { at_ms, topics, unreadable_shards, lost_offsets }
+    }
+}
+
+impl Followed {
+    fn observe(
+        &mut self,
+        answers: &Answers,
+        monotonic_ms: u64,
+        wall_time_ms: i64,
+    ) -> (PartitionLag, NewLoss) {
+        let Self { read, position } = self;
+        let answer = answers.get(&(read.topic_id, read.name.partition));
+        let (mut lag, mut found) = (None, None);
+        if let Some((progress, answer)) = read.progress.zip(answer) {
+            let (log, count) = (&answer.log, answer.counts.get(&progress.offset).copied());
+            if answer.is_leader {
+                let share_group = read.is_shared.then_some(&*read.group);
+                let seen =
+                    Observation { share_group, progress, log, count, monotonic_ms, wall_time_ms };
+                found = Some(position.observe(&seen));
+                lag = Some(position.lag());
+            } else {
+                lag =
+                    Some(position::lag(&progress, log, count.or(position.known_count(&progress))));
+            }
+        }
+        let figures = PartitionLag {
+            number: read.name.partition,
+            offset: read.progress.map(|progress| progress.offset),
+            lag,
+            is_checked: found.is_some(),
+            is_stalled: position.is_stalled(monotonic_ms),
+            is_at_risk: position.is_at_risk(),
+            loss: position.loss(),
+            reported_at_ms: position.reported_at_ms(),
+        };
+        (figures, found.unwrap_or_default())
+    }
+}
+
+/// One line for all partitions of a group in a topic.
+fn log_losses(read: &GroupPartition, losses: &[NewLoss]) {
+    let (group, topic) = (&read.group, &read.name.topic);
+    let expired: i64 = losses.iter().map(|loss| loss.reported).sum();
+    if expired > 0 {
+        let offsets = count_of(expired, "unread offset");
+        warn!("group {group:?} has lost {offsets} of {topic} to retention");
+    }
+    let trimmed: i64 = losses.iter().map(|loss| loss.trimmed).sum();
+    if trimmed > 0 {
+        let offsets = count_of(trimmed, "offset");
+        info!("a trim of {topic} has deleted {offsets} that group {group:?} had not read");
+    }
+}
