@@ -20,14 +20,17 @@ use ottla_common::shutdown::Shutdown;
 use ottla_common::tasks;
 use ottla_common::types::BrokerId;
 use ottla_metadata::watcher::ImageHandle;
-use tokio::sync::watch;
+use ottla_retention::start_history::Miss;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::groups::Groups;
 use crate::peers::Peers;
+use crate::replication::partition::Partition;
 use crate::replication::replica_manager::ReplicaManager;
 use crate::share::state_client::StateClient;
-use positions::Positions;
+use positions::{Answers, Positions};
 use probe::{Probe, ProbeAnswer, Prober};
 use report::LagReport;
 
@@ -37,8 +40,11 @@ const ROUND_INTERVAL: Duration = Duration::from_secs(10);
 /// How long another broker may take. Its partitions' lag is unknown then.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long a scrape or a tool waits for a new round before it takes the previous report.
-const REFRESH_TIMEOUT: Duration = Duration::from_secs(2);
+/// The shortest pause between two rounds, however often clients ask for one.
+const PAUSE_MIN: Duration = Duration::from_millis(200);
+
+/// The misses at followers that may wait to be sent to their leaders.
+const UNSENT_MISSES_MAX: usize = 10_000;
 
 /// Where a round reads.
 pub(crate) struct LagSources {
@@ -54,24 +60,55 @@ pub(crate) struct LagWatch {
     requests: watch::Sender<u64>,
     /// The last report, and the number of requests before its round began.
     latest: watch::Sender<(u64, Arc<LagReport>)>,
+    unsent_misses: Mutex<Vec<Probe>>,
+    has_misses: Notify,
 }
 
 impl LagWatch {
     pub(crate) fn new(replicas: Arc<ReplicaManager>) -> Self {
         let report = LagReport { at_ms: monotonic_ms(), ..LagReport::default() };
         let latest = watch::Sender::new((0, Arc::new(report)));
-        Self { prober: Prober::new(replicas), requests: watch::Sender::new(0), latest }
+        Self {
+            prober: Prober::new(replicas),
+            requests: watch::Sender::new(0),
+            latest,
+            unsent_misses: Mutex::default(),
+            has_misses: Notify::new(),
+        }
     }
 
     pub(crate) fn report(&self) -> Arc<LagReport> {
         self.latest.borrow().1.clone()
     }
 
-    /// Waits briefly for a round that begins after this call.
-    pub(crate) async fn refresh(&self) {
+    /// Waits for a round that begins after this call. If it is late, the previous report stays.
+    pub(crate) async fn refresh(&self, time_limit: Duration) {
         self.requests.send_modify(|count| *count += 1);
         let (request, mut latest) = (*self.requests.borrow(), self.latest.subscribe());
-        let _ = timeout(REFRESH_TIMEOUT, latest.wait_for(|(served, _)| *served >= request)).await;
+        let _ = timeout(time_limit, latest.wait_for(|(served, _)| *served >= request)).await;
+    }
+
+    /// A consumer has asked this replica for deleted records. Some clients do not ask the leader
+    /// before they continue elsewhere, so a follower passes it on.
+    pub(crate) fn note_miss(&self, partition: &Partition, miss: Miss) {
+        partition.log().note_miss(miss.clone());
+        if partition.is_leader() {
+            return;
+        }
+        let mut unsent = self.unsent_misses.lock();
+        if unsent.len() < UNSENT_MISSES_MAX {
+            let probe = Probe::new(partition.topic_partition(), partition.topic_id());
+            unsent.push(Probe { miss: Some(miss), ..probe });
+            self.has_misses.notify_one();
+        }
+    }
+
+    async fn send_misses(&self, sources: &LagSources) {
+        loop {
+            self.has_misses.notified().await;
+            let unsent = std::mem::take(&mut *self.unsent_misses.lock());
+            self.ask_all(&sources.peers, probe::by_leader(unsent, &sources.image.load())).await;
+        }
     }
 
     pub(crate) async fn run(self: Arc<Self>, sources: LagSources, shutdown: Shutdown) {
@@ -81,14 +118,15 @@ impl LagWatch {
                 let (served, began) = (*requests.borrow_and_update(), Instant::now());
                 let report = self.round(&sources, &mut positions).await;
                 self.latest.send_replace((served, Arc::new(report)));
-                // However often clients ask, rounds take at most half of the time.
-                sleep(began.elapsed().min(ROUND_INTERVAL)).await;
+                // Rounds take at most half of the time.
+                sleep(began.elapsed().clamp(PAUSE_MIN, ROUND_INTERVAL)).await;
                 let _ = timeout(ROUND_INTERVAL, requests.changed()).await;
             }
         };
         tokio::select! {
             () = shutdown.stopped() => {}
             () = rounds => {}
+            () = self.send_misses(&sources) => {}
         }
     }
 
@@ -96,17 +134,20 @@ impl LagWatch {
         let image = sources.image.load();
         let commits = commits::read(sources, &image, ANSWER_TIMEOUT).await;
         let probes = tasks::block_in_place(|| {
-            positions.take_commits(commits);
+            positions.take_commits(commits, &image);
             positions.probes(&image)
         });
-        let mut asking = Vec::new();
-        for (leader, probes) in probes {
-            asking.push(self.ask(&sources.peers, leader, probes));
-        }
-        let answers = join_all(asking).await.into_iter().flatten();
-        let answers: HashMap<_, _> = answers.map(|answer| (answer.id, answer)).collect();
+        let answers = self.ask_all(&sources.peers, probes).await;
         let wall_time_ms = sources.groups.now().wall_time_ms;
         tasks::block_in_place(|| positions.observe(&answers, monotonic_ms(), wall_time_ms))
+    }
+
+    async fn ask_all(&self, peers: &Peers, probes: HashMap<BrokerId, Vec<Probe>>) -> Answers {
+        let mut asking = Vec::new();
+        for (leader, probes) in probes {
+            asking.push(self.ask(peers, leader, probes));
+        }
+        join_all(asking).await.into_iter().flatten().map(|answer| (answer.id, answer)).collect()
     }
 
     async fn ask(&self, peers: &Peers, leader: BrokerId, probes: Vec<Probe>) -> Vec<ProbeAnswer> {

@@ -114,7 +114,7 @@ impl Pages for BrokerPages {
     }
 
     fn refresh_metrics(&self) -> BoxFuture<'_, ()> {
-        Box::pin(self.parts.lag.refresh())
+        Box::pin(self.parts.lag.refresh(lags::REFRESH_TIMEOUT))
     }
 
     fn disk_metrics(&self) -> Option<String> {

@@ -93,7 +93,10 @@ groups:
         annotations:
           summary: "{{ $labels.dir }} on {{ $labels.instance }} has {{ $value | humanizePercentage }} free"
       - alert: OttlaConsumerGroupStalled
-        expr: max by (group, topic) (min_over_time(ottla_broker_consumer_group_lag[10m]) > 0 and changes(ottla_broker_consumer_group_offset[10m]) == 0)
+        expr: >-
+          max by (group, topic) (min_over_time(ottla_broker_consumer_group_lag[10m]) > 0
+          and changes(ottla_broker_consumer_group_offset[10m]) == 0
+          and count_over_time(ottla_broker_consumer_group_lag[3m]))
         for: 10m
         labels:
           severity: warning

@@ -21,6 +21,7 @@ import shutil
 import subprocess
 import sys
 import tempfile
+import time
 import urllib.parse
 import urllib.request
 
@@ -61,7 +62,7 @@ class Prometheus:
         with open(os.path.join(MONITORING, "alerts.yml")) as file:
             self.rules = file.read()
         with open(os.path.join(MONITORING, "prometheus.yml")) as file:
-            config = file.read().replace("15s", "1s")
+            config = file.read().replace("scrape_interval: 15s", "scrape_interval: 2s").replace("15s", "1s")
         for kind in "broker", "coordinator":
             targets = [cluster.network.address(kind, node, HTTP_PORT) for node in NODES]
             config = re.sub(r'\["one\.example.*\]', json.dumps(targets), config, count=1)
@@ -152,7 +153,7 @@ def stalled_group(cluster):
 
 def overtaken_group(cluster):
     cluster.retry("topics", "create", "expiring", "-p", "1", "-r", "3", "--config", "retention.ms=10d")
-    cluster.client("produce", "expiring", "--timestamp", "9d", text="old\n" * 3)
+    cluster.client("produce", "expiring", "--timestamp-ms", str(int(time.time() - 9 * 86400) * 1000), text="old\n" * 3)
     cluster.client("groups", "reset", "late", "--topic", "expiring", "--to", "earliest", "--execute")
     yield {"OttlaGroupNearRetention"}
     cluster.client("configs", "set", "topic", "expiring", "retention.ms=1d")

@@ -3,8 +3,8 @@
 /// A record is at risk if retention would delete it with this share of its limits.
 pub const RISK_PERCENT: u8 = 80;
 
-/// How long a member may take to commit what it has read. Kafka Streams commits every 30 s.
-pub(crate) const COMMIT_DELAY_MS: u64 = 35_000;
+/// How long a member may take to commit what it has read. Kafka Connect commits once a minute.
+pub(crate) const COMMIT_DELAY_MS: u64 = 65_000;
 
 /// How long a loss stays visible after the group has continued, so that a night does not hide it.
 pub(crate) const LOSS_MEMORY_MS: u64 = 24 * 3_600_000;

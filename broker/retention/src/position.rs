@@ -2,7 +2,7 @@
 //! were deleted before it read them, and whether more are about to be.
 //!
 //! Every such offset is counted, once. A loss is also *reported*, in the log, in health and to the
-//! alert, unless DeleteRecords asked for it, or the group has abandoned the partition: its members
+//! alert, unless DeleteRecords asked for it, or the group has abandoned the topic: its members
 //! read other topics, or it has no members and has not moved since its previous loss.
 
 #[cfg(test)]
@@ -22,6 +22,8 @@ pub enum Members {
     Subscribed,
     /// They subscribe only to other topics.
     Elsewhere,
+    /// They read the source of a mirror, which copies their offsets with a delay.
+    AtSource,
 }
 
 /// The commit from which a group has only moved forward. A group may be overtaken there and commit
@@ -54,6 +56,8 @@ pub struct RecordCount {
     pub until: i64,
     /// No record lies between `from` and this offset.
     pub first_record: i64,
+    /// The largest timestamp in the batch of the first record.
+    pub first_timestamp_ms: Option<i64>,
     pub records: i64,
     /// The high watermark that ended the count; `None` if appends would not change it.
     pub end: Option<i64>,
@@ -64,6 +68,8 @@ pub struct RecordCount {
 pub struct Observation<'a> {
     pub share_group: Option<&'a str>,
     pub progress: Progress,
+    /// [`stands_since_loss`] for all partitions of the topic, before this round.
+    pub stands_since_loss: bool,
     /// Read after `progress`.
     pub log: &'a LogReport,
     pub count: Option<RecordCount>,
@@ -119,8 +125,11 @@ pub struct Position {
     loss: Loss,
     /// When the group last lost offsets, or stood before the start.
     behind_at_ms: u64,
-    /// Whether retention has passed the group since it last moved.
-    is_overtaken: bool,
+    moved_at_ms: u64,
+    /// When retention last deleted records and left the group before the start.
+    overtaken_at_ms: Option<u64>,
+    /// Whether a round has seen what follows the group's offset.
+    knows_next: bool,
     unreported: i64,
     reported_at_ms: Option<u64>,
     risk: Option<Risk>,
@@ -133,6 +142,11 @@ impl Position {
 
     pub fn loss(&self) -> Loss {
         self.loss
+    }
+
+    /// The deleted offsets that members may have read, and have yet to commit.
+    pub fn uncommitted_deleted(&self) -> i64 {
+        (self.log_start - self.settled).max(0)
     }
 
     /// When a loss was last reported, if that was within a day.
@@ -152,7 +166,7 @@ impl Position {
     /// The lowest offset whose history the next round needs.
     pub fn lowest_offset(&self, progress: &Progress) -> i64 {
         match &self.previous {
-            Some(previous) if !is_rewound(previous, progress) => self.settled,
+            Some(previous) if !is_rewound(previous, progress) => self.settled.min(self.log_start),
             _ => 0,
         }
     }
@@ -164,26 +178,41 @@ impl Position {
 
     pub fn observe(&mut self, seen: &Observation<'_>) -> NewLoss {
         let Observation { progress, log, monotonic_ms: now_ms, .. } = *seen;
-        let came_from = match self.previous.replace(progress) {
-            None => self.begin(seen),
+        let mut seen = *seen;
+        let previous = match self.previous.replace(progress) {
+            None => {
+                let offset = self.begin(&seen);
+                seen.stands_since_loss |= self.overtaken_at_ms.is_some();
+                Progress { offset, ..progress }
+            }
             Some(previous) if is_rewound(&previous, &progress) => {
                 // A group that is reset to an offset before the start loses nothing by that.
                 self.settled = progress.first.offset.max(self.log_start);
-                previous.offset
+                previous
             }
-            Some(previous) => previous.offset,
+            Some(previous) => previous,
         };
-        let has_moved = came_from != progress.offset;
-        self.observe_lag(seen, has_moved);
+        self.skip_marker(previous.offset, log);
+        if progress.members == Members::AtSource {
+            self.settled = self.settled.max(log.start);
+        }
+        let has_moved = previous.offset != progress.offset;
+        if has_moved {
+            (self.moved_at_ms, seen.stands_since_loss) = (now_ms, false);
+        }
+        self.observe_lag(&seen, has_moved);
         // A member may have read more than it has committed.
         let is_reading = progress.members == Members::Subscribed && !self.is_stalled(now_ms);
-        let found = self.observe_loss(seen, came_from, is_reading);
+        let found = self.observe_loss(&seen, &previous, is_reading);
+        if found.expired > 0 && progress.offset < log.start {
+            (self.overtaken_at_ms, seen.stands_since_loss) = (Some(now_ms), true);
+        }
         if let Some(count) = self.count.filter(|count| count.from <= self.settled) {
             self.settled = self.settled.max(count.first_record);
         }
         // After an unclean election, other records get these offsets.
         self.settled = self.settled.min(log.end.max(log.start).max(progress.offset));
-        self.observe_risk(seen, is_reading);
+        self.observe_risk(&seen, is_reading);
         self.reported_at_ms.take_if(|at_ms| now_ms >= *at_ms + LOSS_MEMORY_MS);
         if progress.offset < log.start || found.reported > 0 {
             self.behind_at_ms = now_ms;
@@ -204,18 +233,23 @@ impl Position {
             _ => seen.wall_time_ms.saturating_sub(first.at_ms).max(0).unsigned_abs(),
         };
         self.settled = offset;
-        if log.start - offset == 1 {
-            // Probably the marker after the group's last record.
-            self.settled = log.start;
-        }
+        self.skip_marker(offset, log);
         let start = log.start_as_of(age_ms);
         if first.is_loaded {
             // The previous coordinator has reported this part.
-            self.lose(offset..start, i64::MAX, seen);
-            (self.unreported, self.is_overtaken) = (self.loss.expired, self.loss.expired > 0);
+            self.lose(seen.progress.offset..start, i64::MAX, seen);
+            self.unreported = self.loss.expired;
+            self.overtaken_at_ms = (self.unreported > 0).then_some(seen.monotonic_ms);
         }
         self.settled = self.settled.max(start);
         offset
+    }
+
+    /// A single deleted offset that no round has seen was probably the marker of a transaction.
+    fn skip_marker(&mut self, offset: i64, log: &LogReport) {
+        if !self.knows_next && log.start - offset == 1 {
+            self.settled = self.settled.max(log.start);
+        }
     }
 
     fn observe_lag(&mut self, seen: &Observation<'_>, has_moved: bool) {
@@ -225,6 +259,9 @@ impl Position {
         self.count = seen.count.or(self.count).filter(|count| count.from == from);
         self.count.take_if(|count| count.end.unwrap_or(count.until) > log.end);
         self.lag = lag(&progress, log, self.count);
+        if progress.offset >= log.start {
+            self.knows_next = self.count.is_some() || progress.offset >= log.end;
+        }
         let has_unread = self.lag > 0 || self.settled.max(progress.offset) < log.start;
         if has_moved || !has_unread {
             self.waiting_since_ms = None;
@@ -237,29 +274,35 @@ impl Position {
     fn observe_loss(
         &mut self,
         seen: &Observation<'_>,
-        came_from: i64,
+        previous: &Progress,
         is_reading: bool,
     ) -> NewLoss {
         let Observation { progress, log, .. } = *seen;
+        let came_from = previous.offset;
         let (before, has_moved) = (self.loss, came_from != progress.offset);
         let is_active = has_moved || progress.members == Members::Subscribed;
-        let has_returned = is_active && seen.misses().any(|miss| miss.offset == came_from);
+        let has_joined =
+            progress.members == Members::Subscribed && previous.members != progress.members;
+        let has_returned =
+            has_joined || (is_active && seen.misses().any(|miss| miss.offset == came_from));
         for miss in seen.misses() {
             // A fetch before the group's last known position was another reader's.
-            let is_own = miss.group.is_some() || miss.offset >= self.settled.min(came_from);
-            if is_own && (miss.offset < progress.offset || is_reading) {
+            let may_be_own = miss.offset >= self.settled.min(came_from)
+                && (miss.offset < progress.offset || is_reading);
+            if miss.group.is_some() || may_be_own {
                 self.lose(miss.offset..miss.start, miss.count, seen);
             }
         }
         if !is_reading {
-            let unfinished = (log.start - progress.offset).saturating_sub(progress.finished).max(1);
+            // Only the leader knows which offsets a share group has finished.
+            let unfinished = (log.end - progress.offset).saturating_sub(progress.finished).max(1);
             self.lose(progress.offset..log.start, unfinished, seen);
         }
         self.settled = self.settled.max(progress.offset);
 
         let expired = self.loss.expired - before.expired;
         let trimmed = if before.trimmed == 0 { self.loss.trimmed } else { 0 };
-        let is_first = progress.members == Members::None && !self.is_overtaken;
+        let is_first = progress.members == Members::None && !seen.stands_since_loss;
         let is_reported = has_returned || (expired > 0 && (is_active || is_first));
         self.unreported += expired;
         let reported = if is_reported { self.unreported } else { 0 };
@@ -269,8 +312,6 @@ impl Position {
         if is_reported || has_moved {
             self.unreported = 0;
         }
-        self.is_overtaken =
-            progress.offset < log.start && (expired > 0 || (self.is_overtaken && !has_moved));
         NewLoss { expired, reported, trimmed }
     }
 
@@ -290,12 +331,17 @@ impl Position {
     fn observe_risk(&mut self, seen: &Observation<'_>, is_reading: bool) {
         let Observation { progress, log, monotonic_ms: now_ms, .. } = *seen;
         let is_abandoned = match progress.members {
-            Members::None => self.is_overtaken,
+            Members::None => seen.stands_since_loss,
             Members::Subscribed => false,
-            Members::Elsewhere => true,
+            Members::Elsewhere | Members::AtSource => true,
         };
-        let next_offset = self.settled.max(log.start);
-        if is_abandoned || self.lag == 0 || next_offset >= log.at_risk_before {
+        // A segment may stay until after the offsets of a stopped group have expired.
+        let next_ms = self.count.and_then(|count| count.first_timestamp_ms);
+        let is_next_old = next_ms.is_some() && next_ms < log.at_risk_before_ms;
+        let is_near = self.settled.max(log.start) < log.at_risk_before
+            || (is_next_old && self.is_stalled(now_ms));
+        let has_records = self.lag > i64::from(self.count.is_none());
+        if is_abandoned || !has_records || !is_near {
             self.risk = None;
             return;
         }
@@ -304,6 +350,13 @@ impl Position {
         let risk = self.risk.get_or_insert(new);
         risk.is_confirmed |= !is_reading || now_ms >= risk.since_ms + COMMIT_DELAY_MS;
     }
+}
+
+/// Whether retention has passed a group in one of these partitions, and it has moved in none since.
+pub fn stands_since_loss<'a>(positions: impl Iterator<Item = &'a Position> + Clone) -> bool {
+    let overtaken_at_ms = positions.clone().filter_map(|position| position.overtaken_at_ms).max();
+    overtaken_at_ms.is_some()
+        && overtaken_at_ms >= positions.map(|position| position.moved_at_ms).max()
 }
 
 /// The records that the log still has, and the group has not read. Offsets that were not counted

@@ -36,6 +36,8 @@ pub struct LogReport {
     pub trimmed_to: i64,
     /// Retention will soon delete everything before this offset.
     pub at_risk_before: i64,
+    /// A record with an earlier timestamp is near `retention.ms`, although its segment may stay.
+    pub at_risk_before_ms: Option<i64>,
     /// The oldest first.
     pub earlier_starts: Vec<EarlierStart>,
     /// By offset.
@@ -113,6 +115,7 @@ impl StartHistory {
             end,
             trimmed_to: self.trimmed_to,
             at_risk_before: 0,
+            at_risk_before_ms: None,
             earlier_starts: earlier_starts.collect(),
             misses,
         })

@@ -11,13 +11,13 @@ use ottla_retention::position::{self, Members, NewLoss, Observation, Position};
 use tracing::{info, warn};
 
 use super::commits::Commits;
-use super::probe::{Probe, ProbeAnswer};
+use super::probe::{Probe, ProbeAnswer, by_leader};
 use super::report::{LagReport, PartitionLag, TopicLag};
 
 /// A group without members counts as active for this long after a commit.
 const ACTIVE_MS: i64 = 3_600_000;
 
-type Answers = HashMap<(TopicId, i32), ProbeAnswer>;
+pub(super) type Answers = HashMap<(TopicId, i32), ProbeAnswer>;
 
 struct Followed {
     /// Without progress while that is unknown.
@@ -33,13 +33,16 @@ pub(super) struct Positions {
     lost_offsets: u64,
 }
 
-fn key_of(read: &GroupPartition) -> (Arc<str>, TopicId, i32) {
+/// The group, the topic and the partition.
+type Key = (Arc<str>, TopicId, i32);
+
+fn key_of(read: &GroupPartition) -> Key {
     (read.group.clone(), read.topic_id, read.name.partition)
 }
 
 impl Positions {
     /// Forgets the shards that have moved, and the offsets that were deleted.
-    pub(super) fn take_commits(&mut self, commits: Commits) {
+    pub(super) fn take_commits(&mut self, commits: Commits, image: &MetadataImage) {
         let mut earlier = std::mem::take(&mut self.shards);
         self.unreadable_shards = commits.iter().filter(|(_, found)| found.is_none()).count();
         for (shard, found) in commits {
@@ -52,6 +55,7 @@ impl Positions {
                     read,
                 };
                 all = found.into_iter().map(follow).collect();
+                log_removals(known, image);
             } else {
                 all.iter_mut().for_each(|followed| followed.read.progress = None);
             }
@@ -65,10 +69,7 @@ impl Positions {
         for Followed { read, position } in self.shards.values().flatten() {
             let Some(progress) = &read.progress else { continue };
             let id = (read.topic_id, read.name.partition);
-            let probe = probes.entry(id).or_insert_with(|| {
-                let topic = read.name.topic.to_string();
-                Probe { topic, id, lowest: i64::MAX, counts: BTreeMap::new() }
-            });
+            let probe = probes.entry(id).or_insert_with(|| Probe::new(&read.name, read.topic_id));
             probe.lowest = probe.lowest.min(position.lowest_offset(progress));
             let known = position.known_count(progress);
             if known.is_none_or(|count| count.end.is_some()) {
@@ -77,14 +78,7 @@ impl Positions {
                 *end = known_end.min(*end);
             }
         }
-        let mut by_leader: HashMap<BrokerId, Vec<Probe>> = HashMap::new();
-        for ((topic_id, number), probe) in probes {
-            let leader = image.topic_by_id(topic_id).and_then(|of| of.partition(number)?.leader);
-            if let Some(leader) = leader {
-                by_leader.entry(leader).or_default().push(probe);
-            }
-        }
-        by_leader
+        by_leader(probes.into_values(), image)
     }
 
     /// Also logs the losses.
@@ -99,7 +93,10 @@ impl Positions {
         };
         let mut topics = Vec::new();
         for of_topic in self.shards.values_mut().flat_map(|all| all.chunk_by_mut(is_same)) {
-            let observe = |followed: &mut Followed| followed.observe(answers, at_ms, wall_time_ms);
+            let stands =
+                position::stands_since_loss(of_topic.iter().map(|followed| &followed.position));
+            let observe =
+                |followed: &mut Followed| followed.observe(answers, stands, at_ms, wall_time_ms);
             let (partitions, losses): (Vec<_>, Vec<_>) = of_topic.iter_mut().map(observe).unzip();
             let [Followed { read, .. }, ..] = &*of_topic else { continue };
             self.lost_offsets += losses.iter().map(|loss| loss.expired.unsigned_abs()).sum::<u64>();
@@ -124,6 +121,7 @@ impl Followed {
     fn observe(
         &mut self,
         answers: &Answers,
+        stands_since_loss: bool,
         monotonic_ms: u64,
         wall_time_ms: i64,
     ) -> (PartitionLag, NewLoss) {
@@ -134,8 +132,15 @@ impl Followed {
             let (log, count) = (&answer.log, answer.counts.get(&progress.offset).copied());
             if answer.is_leader {
                 let share_group = read.is_shared.then_some(&*read.group);
-                let seen =
-                    Observation { share_group, progress, log, count, monotonic_ms, wall_time_ms };
+                let seen = Observation {
+                    share_group,
+                    progress,
+                    stands_since_loss,
+                    log,
+                    count,
+                    monotonic_ms,
+                    wall_time_ms,
+                };
                 found = Some(position.observe(&seen));
                 lag = Some(position.lag());
             } else {
@@ -151,9 +156,24 @@ impl Followed {
             is_stalled: position.is_stalled(monotonic_ms),
             is_at_risk: position.is_at_risk(),
             loss: position.loss(),
+            uncommitted_deleted: position.uncommitted_deleted(),
             reported_at_ms: position.reported_at_ms(),
         };
         (figures, found.unwrap_or_default())
+    }
+}
+
+/// A group without offsets continues where its `auto.offset.reset` says.
+fn log_removals(removed: HashMap<Key, Position>, image: &MetadataImage) {
+    let mut unread: BTreeMap<_, i64> = BTreeMap::new();
+    for ((group, topic_id, _), position) in removed {
+        if let Some(topic) = image.topic_by_id(topic_id).filter(|_| position.lag() > 0) {
+            *unread.entry((group, topic.name.clone())).or_default() += position.lag();
+        }
+    }
+    for ((group, topic), lag) in unread {
+        let records = count_of(lag, "unread record");
+        warn!("the offsets of group {group:?} in {topic} expired or were deleted, with {records}");
     }
 }
 

@@ -1,16 +1,17 @@
 //! A group coordinator's question to a leader about its partitions, and the leader's answer. Both
 //! are JSON in a tagged field of DescribeCluster.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ottla_common::types::{BrokerId, TopicId};
+use ottla_common::types::{BrokerId, TopicId, TopicPartition};
 use ottla_common::{panics, tasks};
+use ottla_metadata::image::MetadataImage;
 use ottla_protocol::additions::{LAG_TAG, json_field, json_of};
 use ottla_protocol::messages::describe_cluster::DescribeClusterRequest;
 use ottla_retention::position::RecordCount;
-use ottla_retention::start_history::LogReport;
+use ottla_retention::start_history::{LogReport, Miss};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
@@ -36,12 +37,38 @@ pub(crate) struct Probe {
     pub(super) lowest: i64,
     /// The offsets after which to count records, each unless the log still has the given end.
     pub(super) counts: BTreeMap<i64, Option<i64>>,
+    /// From a follower, at which a consumer has missed records.
+    pub(super) miss: Option<Miss>,
+}
+
+impl Probe {
+    pub(super) fn new(name: &TopicPartition, topic_id: TopicId) -> Self {
+        let (topic, id) = (name.topic.to_string(), (topic_id, name.partition));
+        Self { topic, id, lowest: i64::MAX, counts: BTreeMap::new(), miss: None }
+    }
+}
+
+/// Omits the probes of partitions without a leader.
+pub(super) fn by_leader(
+    probes: impl IntoIterator<Item = Probe>,
+    image: &MetadataImage,
+) -> HashMap<BrokerId, Vec<Probe>> {
+    let mut by_leader: HashMap<BrokerId, Vec<Probe>> = HashMap::new();
+    for probe in probes {
+        let (topic_id, number) = probe.id;
+        if let Some(leader) =
+            image.topic_by_id(topic_id).and_then(|of| of.partition(number)?.leader)
+        {
+            by_leader.entry(leader).or_default().push(probe);
+        }
+    }
+    by_leader
 }
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct ProbeAnswer {
     pub(super) id: (TopicId, i32),
-    /// A follower knows neither trims nor misses.
+    /// A follower knows no trims, and only the misses of its own readers.
     pub(super) is_leader: bool,
     pub(super) log: LogReport,
     /// By the offset in the probe.
@@ -113,13 +140,16 @@ async fn on_thread<T: Send + 'static>(
 
 fn reports(replicas: &ReplicaManager, probes: Vec<Probe>) -> (Vec<ProbeAnswer>, Vec<WantedCount>) {
     let (mut answers, mut wanted) = (Vec::new(), Vec::new());
-    for Probe { topic, id, lowest, counts } in probes {
+    for Probe { topic, id, lowest, counts, miss } in probes {
         let Ok(partition) = replicas.partition(&topic, id.1) else { continue };
         if partition.topic_id() != id.0 || partition.log().is_stalled() {
             continue;
         }
         let is_leader = partition.is_leader();
         let Some(log) = partition.log().report_start(lowest, is_leader) else { continue };
+        if let Some(miss) = miss.filter(|miss| miss.start <= log.start) {
+            partition.log().note_miss(miss);
+        }
         for (offset, known_end) in counts {
             if offset.max(log.start) < log.end && known_end != Some(log.end) {
                 let partition = partition.clone();

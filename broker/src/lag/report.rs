@@ -41,6 +41,7 @@ pub(crate) struct PartitionLag {
     pub is_stalled: bool,
     pub is_at_risk: bool,
     pub loss: Loss,
+    pub uncommitted_deleted: i64,
     pub reported_at_ms: Option<u64>,
 }
 
@@ -63,8 +64,8 @@ impl TopicLag {
         let mut found = GroupLoss::default();
         for partition in &self.partitions {
             let Loss { expired, trimmed } = partition.loss;
-            if expired + trimmed > 0 {
-                found.partitions.insert(partition.number, expired + trimmed);
+            if let lost @ 1.. = expired + trimmed + partition.uncommitted_deleted {
+                found.partitions.insert(partition.number, lost);
             }
             found.expired += expired;
             found.partitions_at_risk += usize::from(partition.is_at_risk);

@@ -20,7 +20,7 @@ const REGION_BYTES: usize = 1 << 20;
 pub(super) fn count_records(partition: &Arc<Partition>, offset: i64) -> Option<RecordCount> {
     let (end, from) = (partition.high_watermark(), offset.max(partition.log().log_start_offset()));
     let mut count =
-        RecordCount { from, until: from, first_record: from, records: 0, end: Some(end) };
+        RecordCount { from, until: from, first_record: from, end: Some(end), ..Default::default() };
     let (mut headers, mut batches_with_records) = (0, 0);
     while count.until < end {
         let offset = count.until;
@@ -36,6 +36,8 @@ pub(super) fn count_records(partition: &Arc<Partition>, offset: i64) -> Option<R
             if count.records == 0 {
                 let first = if has_records { header.base_offset } else { header.next_offset() };
                 count.first_record = first.max(from);
+                count.first_timestamp_ms =
+                    Some(header.max_timestamp).filter(|ms| has_records && *ms >= 0);
             }
             if has_records {
                 let offsets = header.next_offset() - count.until;

@@ -6,12 +6,16 @@
 use std::cmp::Reverse;
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use ottla_diagnostics::losses::GroupLoss;
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 
 use crate::lag::report::{LagReport, PartitionLag, TopicLag};
+
+/// How long a scrape waits for new lags. A silent leader must not make it fail.
+pub(super) const REFRESH_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How many losses and risks `/health` names.
 const WARNINGS_MAX: usize = 10;

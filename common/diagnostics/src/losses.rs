@@ -21,7 +21,8 @@ pub struct LossReport {
 pub struct GroupLoss {
     pub group: String,
     pub topic: String,
-    /// The lost offsets of each partition that has any, including trimmed ones.
+    /// The lost offsets of each partition that has any, including trimmed ones, and those that
+    /// members may have read and have yet to commit.
     pub partitions: BTreeMap<i32, i64>,
     /// The lost offsets of all partitions, without trimmed ones.
     pub expired: i64,

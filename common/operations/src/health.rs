@@ -17,15 +17,18 @@ use ottla_diagnostics::scrub::DamageReport;
 use ottla_diagnostics::wire;
 use ottla_protocol::messages::metadata::{MetadataRequest, MetadataResponse};
 use ottla_protocol::metadata_age;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::history;
-use super::losses::{LossWarning, Losses};
+use super::losses::{Freshness, LossWarning, Losses};
 use super::status::users_first;
 use ottla_client::admin::{Admin, OngoingReassignment};
 
 /// How long a broker may take to answer.
 pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// For how long brokers are asked again about groups that they could not check.
+const LOADING_TIME: Duration = Duration::from_secs(1);
 
 /// In the order in which an operator should look at them.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -274,7 +277,12 @@ pub async fn coordinator_problems(admin: &Admin) -> Vec<HealthProblem> {
 
 /// The groups that retention has passed or is about to. They are no reason not to stop a broker.
 pub async fn group_warnings(admin: &Admin) -> Vec<HealthProblem> {
-    let losses = Losses::read_fresh(admin.cluster()).await;
+    let began = Instant::now();
+    let mut losses = Losses::read(admin, &[], Freshness::New).await;
+    // A broker that has just taken over groups is still loading them.
+    while losses.is_partial() && began.elapsed() < LOADING_TIME {
+        losses = Losses::read(admin, &[], Freshness::New).await;
+    }
     let unknown = losses.is_partial().then_some(HealthProblem::LossesUnknown);
     unknown.into_iter().chain(losses.warnings().into_iter().map(HealthProblem::Retention)).collect()
 }

@@ -1,6 +1,6 @@
 //! Asks all brokers for their history, which Ottla adds to DescribeCluster.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -27,13 +27,22 @@ pub(super) async fn ask_all(
     query: &HistoryQuery,
     time_limit: Duration,
 ) -> BTreeMap<i32, Result<BrokerAnswer, ClientError>> {
-    let (request, metadata) = (wire::request(query), cluster.metadata());
-    let mut asked = Vec::new();
-    for broker in metadata.brokers.keys() {
+    let brokers = cluster.metadata().brokers.keys().copied().collect();
+    ask_each(cluster, &brokers, query, time_limit).await
+}
+
+pub(super) async fn ask_each(
+    cluster: &Cluster,
+    brokers: &BTreeSet<BrokerId>,
+    query: &HistoryQuery,
+    time_limit: Duration,
+) -> BTreeMap<i32, Result<BrokerAnswer, ClientError>> {
+    let (request, mut asked) = (wire::request(query), Vec::new());
+    for broker in brokers {
         let asking = cluster.while_running(*broker, ask(cluster, *broker, &request));
         asked.push(within(time_limit, "DescribeCluster", asking));
     }
-    metadata.brokers.keys().map(|broker| broker.0).zip(join_all(asked).await).collect()
+    brokers.iter().map(|broker| broker.0).zip(join_all(asked).await).collect()
 }
 
 /// The coordinators that are down or stalled; `None` if no broker says, or not to this client.

@@ -6,16 +6,18 @@ mod progress;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use futures_util::{StreamExt, TryStreamExt};
 use ottla_common::kafka_client::ClientError;
 use ottla_common::types::TopicPartition;
 use serde::Serialize;
 use tokio::time::timeout;
 
-use super::record_offsets::{self, ANSWER_TIMEOUT, RecordCounter};
+use super::record_offsets::{self, ANSWER_TIMEOUT, Listing, RecordCounter};
 use ottla_client::admin::{Admin, ShareOffset};
 use ottla_client::cluster::{EARLIEST_TIMESTAMP, Isolation, LATEST_TIMESTAMP};
 use progress::GroupProgress;
+
+/// How long the offsets of all groups may take, with retries while their coordinators move.
+const GROUPS_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub type Offsets = BTreeMap<TopicPartition, i64>;
 
@@ -36,7 +38,7 @@ impl Lags {
     /// The lags of a group of any kind.
     pub async fn of(admin: &Admin, group: &str) -> Result<Self, ClientError> {
         let progress = GroupProgress::read(admin, group).await?;
-        Ok(Self::of_each(admin, vec![progress]).await.pop().unwrap_or_default())
+        Ok(Self::of_each(admin, vec![progress], ANSWER_TIMEOUT).await.pop().unwrap_or_default())
     }
 
     /// The lags of these groups, or of all that read topics if none are named. Each partition is
@@ -46,32 +48,44 @@ impl Lags {
         named: Vec<String>,
     ) -> Result<Vec<(String, Self)>, ClientError> {
         let listed = if named.is_empty() {
-            progress::list(admin).await?
+            progress::list(admin, GROUPS_TIMEOUT).await?
         } else {
             named.into_iter().map(|group| (group, None)).collect()
         };
-        let read: Vec<_> = progress::complete(admin, listed, Duration::MAX).try_collect().await?;
-        Ok(Self::with_names(admin, read).await)
+        let read = progress::complete(admin, listed, GROUPS_TIMEOUT).await;
+        Ok(Self::with_names(admin, read.into_iter().collect::<Result<_, _>>()?, ANSWER_TIMEOUT)
+            .await)
     }
 
     /// The lags of these committed offsets. Does not wait for partitions without a leader.
     pub async fn between(admin: &Admin, committed: Offsets) -> Self {
         let progress = GroupProgress { committed, unfinished: Offsets::new() };
-        Self::of_each(admin, vec![progress]).await.pop().unwrap_or_default()
+        Self::of_each(admin, vec![progress], ANSWER_TIMEOUT).await.pop().unwrap_or_default()
     }
 
-    async fn with_names(admin: &Admin, read: Vec<(String, GroupProgress)>) -> Vec<(String, Self)> {
+    async fn with_names(
+        admin: &Admin,
+        read: Vec<(String, GroupProgress)>,
+        time_limit: Duration,
+    ) -> Vec<(String, Self)> {
         let (names, progress): (Vec<_>, _) = read.into_iter().unzip();
-        names.into_iter().zip(Self::of_each(admin, progress).await).collect()
+        names.into_iter().zip(Self::of_each(admin, progress, time_limit).await).collect()
     }
 
-    async fn of_each(admin: &Admin, groups: Vec<GroupProgress>) -> Vec<Self> {
+    async fn of_each(admin: &Admin, groups: Vec<GroupProgress>, time_limit: Duration) -> Vec<Self> {
         let names: BTreeSet<_> = groups.iter().flat_map(|group| group.committed.keys()).collect();
         let names: Vec<TopicPartition> = names.into_iter().cloned().collect();
-        let ((ends, failures), (starts, _)) = tokio::join!(
-            end_offsets(admin, &names),
-            offsets_now(admin, &names, EARLIEST_TIMESTAMP)
-        );
+        let list = |timestamp| {
+            record_offsets::list(
+                admin.cluster(),
+                &names,
+                timestamp,
+                Isolation::ReadUncommitted,
+                time_limit,
+            )
+        };
+        let (Listing { offsets: ends, failures }, Listing { offsets: starts, .. }) =
+            tokio::join!(list(LATEST_TIMESTAMP), list(EARLIEST_TIMESTAMP));
         let first_unread = |name: &TopicPartition, committed: i64| {
             starts.get(name).map_or(committed, |start| committed.max(*start))
         };
@@ -82,7 +96,7 @@ impl Lags {
                 counter.add_start(first_unread(name, *committed));
             }
         }
-        record_offsets::count(admin.cluster(), &mut counters).await;
+        let _ = timeout(time_limit, record_offsets::count(admin.cluster(), &mut counters)).await;
         let failures = BTreeMap::from_iter(failures);
         let of_group = |GroupProgress { committed, unfinished }| {
             let mut lags = Self::default();
@@ -153,13 +167,14 @@ pub struct GroupLag {
     pub lag: u64,
 }
 
-/// The `limit` groups that lag most. Omits those that do not answer within `time_limit`: this list
+/// The `limit` groups that lag most. Omits those for which a step exceeds `time_limit`: this list
 /// matters most while brokers are failing.
 pub async fn largest(admin: &Admin, limit: usize, time_limit: Duration) -> Vec<GroupLag> {
-    let listed = timeout(time_limit, progress::list(admin)).await;
+    let listed = timeout(2 * time_limit, progress::list(admin, time_limit)).await;
     let listed = listed.ok().and_then(Result::ok).unwrap_or_default();
-    let read: Vec<_> = progress::complete(admin, listed, time_limit).collect().await;
-    let found = Lags::with_names(admin, read.into_iter().flatten().collect()).await;
+    let read = progress::complete(admin, listed, time_limit).await;
+    let mut found = Lags::with_names(admin, read.into_iter().flatten().collect(), time_limit).await;
+    found.retain(|(_, lags)| lags.failures.is_empty() || lags.total() > 0);
     let total =
         |(group, lags): (String, Lags)| GroupLag { lag: lags.total().unsigned_abs(), group };
     let mut lags: Vec<GroupLag> = found.into_iter().map(total).collect();

@@ -1,9 +1,10 @@
-//! Asks all brokers which records were deleted before their groups read them. Only the brokers know
+//! Asks the brokers which records were deleted before their groups read them. Only the brokers know
 //! of a loss once its group has continued.
 
 use std::time::Duration;
 
-use ottla_client::cluster::Cluster;
+use futures_util::future::try_join_all;
+use ottla_client::admin::Admin;
 use ottla_common::types::TopicPartition;
 pub use ottla_diagnostics::losses::LossWarning;
 use ottla_diagnostics::losses::{GroupLoss, LossReport};
@@ -22,31 +23,40 @@ pub struct Losses {
     is_offered: bool,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Freshness {
+    /// The brokers check their groups first.
+    New,
+    /// As of their last checks, for callers that ask again and again.
+    Recent,
+}
+
 impl Losses {
-    /// Has the brokers check their groups first.
-    pub async fn read_fresh(cluster: &Cluster) -> Self {
-        Self::ask(cluster, true).await
-    }
-
-    /// As of the brokers' last checks, for callers that ask again and again.
-    pub async fn read_recent(cluster: &Cluster) -> Self {
-        Self::ask(cluster, false).await
-    }
-
-    async fn ask(cluster: &Cluster, refreshes_losses: bool) -> Self {
+    /// The losses of at least these groups, or of all if none are named.
+    pub async fn read(admin: &Admin, groups: &[String], freshness: Freshness) -> Self {
+        let mut finding = Vec::new();
+        for group in groups {
+            finding.push(admin.group_coordinator(group));
+        }
+        let found = history::within(ANSWER_TIMEOUT, "FindCoordinator", try_join_all(finding)).await;
+        let brokers = match found {
+            Ok(coordinators) if !groups.is_empty() => coordinators.into_iter().collect(),
+            _ => admin.cluster().metadata().brokers.keys().copied().collect(),
+        };
+        let refreshes_losses = freshness == Freshness::New;
         let query = HistoryQuery {
             losses: true,
             refreshes_losses,
             replicas_only: true,
             ..Default::default()
         };
-        let answers = history::ask_all(cluster, &query, ANSWER_TIMEOUT).await;
+        let answers = history::ask_each(admin.cluster(), &brokers, &query, ANSWER_TIMEOUT).await;
         let mut all = Self::default();
         all.report.is_complete = !answers.is_empty();
         for answer in answers.into_values() {
-            let found = answer.map(|answer| answer.history.and_then(|history| history.losses));
-            all.is_offered |= !matches!(found, Ok(None));
-            let found = found.ok().flatten().unwrap_or_default();
+            let found = answer.ok().and_then(|answer| answer.history?.losses);
+            all.is_offered |= found.is_some();
+            let found = found.unwrap_or_default();
             all.report.is_complete &= found.is_complete;
             all.report.groups.extend(found.groups);
         }

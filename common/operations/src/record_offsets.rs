@@ -12,7 +12,7 @@ use ottla_common::kafka_client::ClientError;
 use ottla_common::types::{BrokerId, TopicPartition};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::records::RecordLimits;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
 use ottla_client::cluster::{Cluster, Isolation, OffsetAnswer};
 use ottla_client::consumer::{FetchedPartition, single_fetch};
@@ -168,6 +168,7 @@ impl RecordCounter {
     }
 }
 
+/// The counters are valid even if this is cancelled.
 pub(super) async fn count(
     cluster: &Cluster,
     counters: &mut BTreeMap<TopicPartition, RecordCounter>,
@@ -180,7 +181,7 @@ pub(super) async fn count(
     }
     let mut counting = Vec::new();
     for (leader, counters) in by_leader {
-        counting.push(timeout(ANSWER_TIMEOUT, count_on(cluster, leader, counters)));
+        counting.push(count_on(cluster, leader, counters));
     }
     join_all(counting).await;
 }
@@ -203,9 +204,10 @@ async fn count_on(
             let Some(counter) = counters.get_mut(&fetched.partition) else { continue };
             let Ok(records) = offsets_before(&fetched, counter.end) else { continue };
             let read = fetched.start_offset..fetched.next_offset;
-            // The batch there is too large for this fetch, or in an open transaction.
+            // The batch there is too large for this fetch, or in an open transaction. The last
+            // start is the most likely one to have only markers after it.
             let next = if read.is_empty() {
-                let later = counter.starts.range(read.start + 1..).next().copied();
+                let later = counter.starts.range(read.start + 1..).next_back().copied();
                 later.filter(|start| *start < fetched.last_stable_offset)
             } else {
                 counter.note_fetch(read, &records)

@@ -9,12 +9,14 @@ use ottla_client::admin::{Admin, ConfigEntry, ConfigResource};
 use ottla_common::kafka_client::ClientError;
 use ottla_common::quantities::{count_of, size_text};
 use ottla_common::types::BrokerId;
+use ottla_protocol::ErrorCode;
 
 use super::history::within;
 
 pub const RETENTION_BYTES: &str = "retention.bytes";
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// The most that topics with a size limit take, in bytes.
 #[derive(Debug, Default)]
@@ -23,13 +25,12 @@ pub struct SizeLimit {
     partitions: usize,
     replicas: usize,
     on_disks: f64,
-    /// Retention deletes whole segments, so each replica may have one more than its limit.
-    in_extra_segments: f64,
     in_bucket: f64,
-    /// With the extra segments.
+    has_local_limit: bool,
+    /// With one more segment for each replica, since retention deletes only whole ones.
     by_broker: BTreeMap<BrokerId, f64>,
-    /// Of those brokers that report it.
-    disk_sizes: BTreeMap<BrokerId, f64>,
+    /// The size of each log directory's volume, for the brokers that report them.
+    volumes: BTreeMap<BrokerId, Vec<i64>>,
 }
 
 impl SizeLimit {
@@ -39,10 +40,34 @@ impl SizeLimit {
         topics: &[&str],
         new_limit: Option<i64>,
     ) -> Result<Option<Self>, ClientError> {
+        // A new topic may not have reached the broker that answers.
+        let reading = async {
+            loop {
+                match Self::of_topics(admin, topics, new_limit).await {
+                    Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {}
+                    Err(ClientError::UnknownTopic { .. }) => {}
+                    read => return read,
+                }
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+        };
+        let mut all = within(ANSWER_TIMEOUT, "DescribeConfigs", reading).await?;
+        let mut asking = Vec::new();
+        for broker in all.by_broker.keys() {
+            asking.push(volumes(admin, *broker));
+        }
+        all.volumes = join_all(asking).await.into_iter().flatten().collect();
+        Ok((!all.topics.is_empty()).then_some(all))
+    }
+
+    async fn of_topics(
+        admin: &Admin,
+        topics: &[&str],
+        new_limit: Option<i64>,
+    ) -> Result<Self, ClientError> {
         let resources: Vec<_> = topics.iter().map(|name| ConfigResource::topic(*name)).collect();
-        let describing = admin.describe_configs(&resources, None);
-        let described = within(ANSWER_TIMEOUT, "DescribeConfigs", describing).await?;
-        let metadata = within(ANSWER_TIMEOUT, "Metadata", admin.cluster().refresh(topics)).await?;
+        let described = admin.describe_configs(&resources, None).await?;
+        let metadata = admin.cluster().refresh(topics).await?;
         let mut all = Self::default();
         for (ConfigResource { name, .. }, entries) in described {
             let Some(limits) = PartitionLimits::of(&entries?, new_limit) else { continue };
@@ -52,88 +77,94 @@ impl SizeLimit {
             }
             all.topics.push(name);
         }
-        let mut asking = Vec::new();
-        for broker in all.by_broker.keys() {
-            asking.push(disk_size(admin, *broker));
-        }
-        all.disk_sizes = join_all(asking).await.into_iter().flatten().collect();
-        Ok((!all.topics.is_empty()).then_some(all))
+        Ok(all)
     }
 
     fn add_partition(&mut self, limits: &PartitionLimits, replicas: &[BrokerId]) {
         self.partitions += 1;
-        self.in_bucket += limits.in_bucket;
+        self.in_bucket += limits.in_bucket.unwrap_or(0.0);
+        let Some(on_disk) = limits.on_disk else { return };
+        self.has_local_limit |= limits.is_tiered;
         for broker in replicas {
             self.replicas += 1;
-            self.on_disks += limits.on_disk;
-            self.in_extra_segments += limits.segment;
-            *self.by_broker.entry(*broker).or_default() += limits.on_disk + limits.segment;
+            self.on_disks += on_disk;
+            *self.by_broker.entry(*broker).or_default() += on_disk + limits.segment;
         }
     }
 
     /// The total, beside the size of the disks.
     pub fn summary(&self) -> String {
         let subject = match &self.topics[..] {
-            [only] => format!("{only} keeps"),
-            several => format!("{} keep", count_of(several.len(), "topic")),
+            [only] => format!("the limit applies to each partition, so {only} keeps"),
+            several => {
+                let topics = count_of(several.len(), "topic");
+                format!("the limit applies to each partition, so {topics} keep")
+            }
         };
-        let bucket = if self.in_bucket > 0.0 {
-            format!(", and {} in the bucket", size_text(self.in_bucket))
-        } else {
-            String::new()
-        };
-        let disks = if self.disk_sizes.len() == self.by_broker.len() {
-            size_text(self.disk_sizes.values().sum())
-        } else {
-            "an unknown size".to_owned()
-        };
+        let partitions = count_of(self.partitions, "partition");
+        let bucket = format!("{} in the bucket", size_text(self.in_bucket));
+        if self.replicas == 0 {
+            return format!("{subject} {bucket} ({partitions})");
+        }
+        let mut disks = size_text(self.volumes.values().flatten().map(|size| *size as f64).sum());
+        if self.volumes.len() < self.by_broker.len() {
+            "an unknown size".clone_into(&mut disks);
+        } else if self.volumes.values().any(|sizes| BTreeSet::from_iter(sizes).len() < sizes.len())
+        {
+            // Directories of one size may share a volume.
+            disks.insert_str(0, "at most ");
+        }
+        let bucket = if self.in_bucket > 0.0 { format!(", and {bucket}") } else { String::new() };
         format!(
-            "{RETENTION_BYTES} limits each partition, so {subject} {} ({}, {}), or up to {} with \
-             whole segments, on disks of {disks}{bucket}",
+            "{subject} {} ({partitions}, {}), or up to {} with whole segments, on disks of \
+             {disks}{bucket}",
             size_text(self.on_disks),
-            count_of(self.partitions, "partition"),
             count_of(self.replicas, "replica"),
-            size_text(self.on_disks + self.in_extra_segments),
+            size_text(self.by_broker.values().sum()),
         )
     }
 
     /// Names a broker whose disks these topics alone can fill.
     pub fn warning(&self) -> Option<String> {
-        self.disk_sizes.iter().find_map(|(broker, size)| {
-            let share = self.by_broker.get(broker).filter(|share| *share > size)?;
-            let (share, size) = (size_text(*share), size_text(*size));
-            Some(format!("broker {broker} would store up to {share} of that, on disks of {size}"))
+        let hint = if self.has_local_limit {
+            " (local.retention.bytes limits that for tiered topics)"
+        } else {
+            ""
+        };
+        self.volumes.iter().find_map(|(broker, sizes)| {
+            let size: f64 = sizes.iter().map(|size| *size as f64).sum();
+            let share = self.by_broker.get(broker).filter(|share| **share > size)?;
+            let (share, size) = (size_text(*share), size_text(size));
+            Some(format!("broker {broker} would store up to {share}, on disks of {size}{hint}"))
         })
     }
 }
 
 struct PartitionLimits {
-    on_disk: f64,
+    is_tiered: bool,
+    on_disk: Option<f64>,
+    in_bucket: Option<f64>,
     segment: f64,
-    in_bucket: f64,
 }
 
 impl PartitionLimits {
     fn of(entries: &[ConfigEntry], new_limit: Option<i64>) -> Option<Self> {
         let value = |key: &str| entries.iter().find(|entry| entry.name == key)?.value.as_deref();
-        let size = |key| value(key)?.trim().parse::<i64>().ok();
-        let limit = new_limit.or_else(|| size(RETENTION_BYTES)).filter(|limit| *limit >= 0)?;
+        let number = |key| value(key)?.trim().parse::<i64>().ok();
+        let size = |bytes: Option<i64>| bytes.filter(|bytes| *bytes >= 0).map(|bytes| bytes as f64);
         value("cleanup.policy").filter(|policy| policy.contains("delete"))?;
+        let limit = size(new_limit.or_else(|| number(RETENTION_BYTES)));
         let is_tiered = value("remote.storage.enable") == Some("true");
-        let local = size("local.retention.bytes").filter(|local| is_tiered && *local >= 0);
-        Some(Self {
-            on_disk: local.unwrap_or(limit) as f64,
-            segment: size("segment.bytes")? as f64,
-            in_bucket: if is_tiered { limit as f64 } else { 0.0 },
-        })
+        let (on_disk, in_bucket) =
+            if is_tiered { (size(number("local.retention.bytes")), limit) } else { (limit, None) };
+        let segment = size(number("segment.bytes"))?;
+        on_disk.or(in_bucket).map(|_| Self { is_tiered, on_disk, in_bucket, segment })
     }
 }
 
-async fn disk_size(admin: &Admin, broker: BrokerId) -> Option<(BrokerId, f64)> {
+async fn volumes(admin: &Admin, broker: BrokerId) -> Option<(BrokerId, Vec<i64>)> {
     let asking = admin.describe_log_dirs(broker, Some(&[]));
     let dirs = within(ANSWER_TIMEOUT, "DescribeLogDirs", asking).await.ok()?;
-    // Directories with the same figures are taken to share a volume.
-    let volumes: BTreeSet<_> = dirs.iter().map(|dir| (dir.total_bytes, dir.usable_bytes)).collect();
-    volumes.first().filter(|(smallest, _)| *smallest > 0)?;
-    Some((broker, volumes.iter().map(|(total, _)| *total as f64).sum()))
+    let sizes: Vec<i64> = dirs.iter().map(|dir| dir.total_bytes).collect();
+    (sizes.iter().min() > Some(&0)).then_some((broker, sizes))
 }

@@ -58,7 +58,7 @@ pub trait Pages: Send + Sync + 'static {
     /// All metrics in Prometheus text format.
     fn metrics(&self) -> Result<String, fmt::Error>;
 
-    /// Gets from other servers what [`Pages::metrics`] needs. Must end within a few seconds.
+    /// Gets from other servers what [`Pages::metrics`] needs. Must end within a second.
     fn refresh_metrics(&self) -> BoxFuture<'_, ()> {
         Box::pin(async {})
     }

@@ -79,13 +79,14 @@ pub(crate) fn suspects(snapshot: &Snapshot) -> Vec<Problem> {
     found.extend(of_partitions(snapshot, false));
     found.extend(snapshot.mirrors.iter().filter_map(of_mirror));
     found.extend(snapshot.connect.iter().flat_map(of_connect));
-    found.extend(snapshot.losses.warnings().iter().map(of_retention));
     let mut groups: Vec<(i64, Problem)> = Vec::new();
     for group in &snapshot.groups {
         groups.extend(of_group(group, snapshot).map(|found| (-group.lag.unwrap_or(0), found)));
     }
     groups.sort_by_key(|(order, _)| *order);
     found.extend(groups.into_iter().map(|(_, problem)| problem));
+    // Last, since they stay for a day.
+    found.extend(snapshot.losses.warnings().iter().map(of_retention));
     found
 }
 

@@ -88,6 +88,8 @@ async fn metrics_include_the_state_of_the_broker_and_the_lag_of_groups() {
     producer.close(TIMEOUT).await;
     admin.create_topic(&NewTopic::new("t", 1, 1)).await.unwrap_err();
     commit(node.client().await.unwrap(), 1).await;
+    let checked = async { while !get(&node, "/metrics").await.contains("group=\"readers\"") {} };
+    tokio::time::timeout(TIMEOUT, checked).await.unwrap();
     let text = get(&node, "/metrics").await;
     assert!(text.starts_with("HTTP/1.1 200 OK\r\n") && text.ends_with("# EOF\n"), "{text}");
     for (name, value) in [

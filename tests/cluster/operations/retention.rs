@@ -5,8 +5,10 @@ use std::time::{Duration, Instant};
 
 use ottla_client::admin::{Admin, NewTopic};
 use ottla_client::cluster::{Cluster, ClusterOptions};
+use ottla_common::clock::wall_time_ms;
 use ottla_common::types::BrokerId;
 use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
 use ottla_protocol::messages::fetch::FetchRequest;
 use ottla_protocol::messages::fetch::request::{FetchPartition, FetchTopic};
 use ottla_tests::brokers::Brokers;
@@ -52,7 +54,11 @@ impl Site {
     /// The topic `orders` has 1,000 records.
     async fn start() -> Self {
         let brokers = Brokers::start(2, &PROPERTIES).await.unwrap();
-        let cluster = Cluster::connect(&[&brokers.bootstrap()], ClusterOptions::default()).await;
+        let cluster = Cluster::connect(
+            &Vec::from_iter(brokers.bootstrap().split(',')),
+            ClusterOptions::default(),
+        )
+        .await;
         let admin = Admin::new(cluster.unwrap());
         admin.group_offsets("any").await.unwrap();
         let coordinator = admin.cluster().retry(|| admin.group_coordinator("any")).await.unwrap().0;
@@ -92,6 +98,14 @@ impl Site {
         let partition = replicas.partition("orders", 0).unwrap();
         until(partition.log().log_end_offset(), async || partition.log().log_start_offset()).await;
         self.run("configs unset topic orders retention.ms").await;
+    }
+
+    async fn fetch(&self, broker: i32, fetch_offset: i64) -> ErrorCode {
+        let partitions = vec![FetchPartition { fetch_offset, ..Default::default() }];
+        let topics = vec![FetchTopic { topic: "orders".into(), partitions, ..Default::default() }];
+        let mut consumer = self.brokers.client(broker).await.unwrap();
+        let response = consumer.call(11, &FetchRequest { topics, ..Default::default() }).await;
+        ErrorCode::from_code(response.unwrap().responses[0].partitions[0].error_code)
     }
 
     /// A page of the groups' coordinator.
@@ -169,16 +183,33 @@ async fn readers_that_jump_past_deleted_records_are_reported() {
     site.commit("workers --share", 400).await;
     site.until_metric("share_group_lag{group=\"workers\"", 600.0).await;
     site.expire_all().await;
-    let partitions = vec![FetchPartition { fetch_offset: 10, ..Default::default() }];
-    let topics = vec![FetchTopic { topic: "orders".into(), partitions, ..Default::default() }];
-    let mut consumer = site.brokers.client(site.leader).await.unwrap();
-    let refused = consumer.call(10, &FetchRequest { topics, ..Default::default() }).await.unwrap();
-    assert_eq!(refused.responses[0].partitions[0].error_code, ErrorCode::OffsetOutOfRange.code());
+    until(ErrorCode::OffsetOutOfRange, async || site.fetch(site.leader, 10).await).await;
     site.commit("billing", 1000).await;
     site.produce("orders", 1).await;
     site.run("consume orders --share workers -n 1").await;
     site.until_metric("group_lost_offsets{group=\"billing\"", 990.0).await;
     site.until_metric("group_lost_offsets{group=\"workers\"", 600.0).await;
+    site.brokers.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_misses_records_at_a_follower_is_reported() {
+    let site = Site::start().await;
+    site.run("topics alter orders -r 2").await;
+    site.commit("billing", 10).await;
+    // It subscribes and then waits, so that only its fetch shows how far it has read.
+    let join = ConsumerGroupHeartbeatRequest {
+        group_id: "billing".into(),
+        rebalance_timeout_ms: 600_000,
+        subscribed_topic_names: Some(vec!["orders".into()]),
+        topic_partitions: Some(Vec::new()),
+        ..Default::default()
+    };
+    let mut member = site.brokers.client(site.coordinator).await.unwrap();
+    assert_eq!(member.call(0, &join).await.unwrap().error_code, 0);
+    site.expire_all().await;
+    until(ErrorCode::OffsetOutOfRange, async || site.fetch(site.coordinator, 700).await).await;
+    site.until_metric("group_lost_offsets{group=\"billing\"", 300.0).await;
     site.brokers.stop().await;
 }
 
@@ -191,7 +222,7 @@ async fn a_trim_is_only_shown_and_a_risk_is_announced() {
     site.until_warnings(&[]).await;
 
     site.run("topics create old -p 1 -r 1 --config retention.ms=10d").await;
-    site.produce("old --timestamp 9d", 5).await;
+    site.produce(&format!("old --timestamp-ms {}", wall_time_ms() - 9 * 86_400_000), 5).await;
     site.run("groups reset billing --topic old --to earliest --execute").await;
     let risk = "group billing has unread records near the retention limit in 1 partition of old";
     site.until_warnings(&[risk]).await;

@@ -118,13 +118,18 @@ async fn refusals_are_named_to_those_who_may_see_them() {
         troubled: true,
         replicas_only: false,
         coordinators: false,
+        losses: true,
+        refreshes_losses: true,
     };
+    rig.admin.delete_records(&[(partition(0), 4)]).await.remove(0).1.unwrap();
     let report_for = async |admin: &Admin| {
         let response = admin.cluster().send_to_any(&wire::request(&query)).await.unwrap();
         serde_json::to_string(&wire::report(&response).unwrap()).unwrap()
     };
+    let checked = async { while !report_for(&rig.admin).await.contains("\"expired\"") {} };
+    tokio::time::timeout(std::time::Duration::from_secs(60), checked).await.unwrap();
     let (whole, restricted) = (report_for(&rig.admin).await, report_for(&bob).await);
-    for secret in [TOPIC, "shop", "alice", "mallory", "broker-1", "\"commits\""] {
+    for secret in [TOPIC, "shop", "alice", "mallory", "broker-1", "\"commits\"", "\"expired\""] {
         assert!(whole.contains(secret), "{secret} is missing in {whole}");
         assert!(!restricted.contains(secret), "{secret} is in {restricted}");
     }

@@ -47,10 +47,14 @@ impl GroupShard {
             for (name, offsets) in self.offsets.of_group(id).into_iter().flatten() {
                 let Some(topic) = image.topic(name) else { continue };
                 let members = members(group, name);
+                let may_be_copied = members == Members::None
+                    && image.mirrors.topic(name).is_some_and(|mirror| !mirror.state.is_open());
                 for (number, committed) in offsets {
                     if committed.is_hidden(name, image) || topic.partition(*number).is_none() {
                         continue;
                     }
+                    let is_copied = may_be_copied && committed.is_copied != Some(false);
+                    let members = if is_copied { Members::AtSource } else { members };
                     let (offset, first) = (committed.offset, committed.first);
                     all.push(GroupPartition {
                         progress: Some(Progress { offset, finished: 0, first, members }),

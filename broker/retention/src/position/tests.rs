@@ -12,12 +12,17 @@ struct World {
     start: i64,
     end: i64,
     at_risk_before: i64,
+    at_risk_before_ms: Option<i64>,
+    /// The leader counts no records that are in the bucket.
+    is_evicted: bool,
     history: StartHistory,
     share_group: Option<&'static str>,
     progress: Progress,
     committed_at_ms: i64,
     count: Option<RecordCount>,
     position: Position,
+    /// In another partition of the topic.
+    other: Position,
 }
 
 impl World {
@@ -31,12 +36,15 @@ impl World {
             start: 0,
             end: 1000,
             at_risk_before: 0,
+            at_risk_before_ms: None,
+            is_evicted: false,
             history,
             share_group: None,
             progress: Progress { offset: 10, finished: 0, first, members },
             committed_at_ms: 0,
             count: None,
             position: Position::default(),
+            other: Position::default(),
         }
     }
 
@@ -51,11 +59,22 @@ impl World {
         self.history.note_start(self.start, true, self.now_ms);
         let lowest = self.position.lowest_offset(&self.progress);
         let log = self.history.report(lowest, self.end, self.now_ms).unwrap();
+        let Self { at_risk_before, at_risk_before_ms, .. } = *self;
+        let from = self.progress.offset.max(self.start);
+        let plain = RecordCount {
+            from,
+            until: from,
+            first_record: from,
+            first_timestamp_ms: Some(0),
+            ..RecordCount::default()
+        };
+        let stands_since_loss = stands_since_loss([&self.position, &self.other].into_iter());
         self.position.observe(&Observation {
+            stands_since_loss,
             share_group: self.share_group,
             progress: self.progress,
-            log: &LogReport { at_risk_before: self.at_risk_before, ..log },
-            count: self.count.take(),
+            log: &LogReport { at_risk_before, at_risk_before_ms, ..log },
+            count: self.count.take().or(Some(plain)).filter(|_| !self.is_evicted),
             monotonic_ms: self.now_ms,
             wall_time_ms: i64::try_from(self.now_ms).unwrap(),
         })
@@ -148,7 +167,7 @@ fn members_that_keep_up_raise_nothing_although_they_commit_after_the_deletion() 
 fn slow_members_are_at_risk_until_they_are_past_the_old_records() {
     let mut world = World::observed(Members::Subscribed);
     world.at_risk_before = 200;
-    for offset in 11..16 {
+    for offset in 11..19 {
         assert!(!world.position.is_at_risk());
         world.commit(offset);
         world.round();
@@ -177,7 +196,14 @@ fn trims_and_topics_that_the_group_has_left_are_counted_and_not_reported() {
 fn markers_and_compacted_records_are_neither_lag_nor_loss() {
     let mut world = World::observed(Members::None);
     let (until, end) = (1000, Some(1000));
-    world.count = Some(RecordCount { from: 10, until, first_record: 999, records: 1, end });
+    world.count = Some(RecordCount {
+        from: 10,
+        until,
+        first_record: 999,
+        first_timestamp_ms: None,
+        records: 1,
+        end,
+    });
     assert_eq!((world.round(), world.position.lag()), (NOTHING, 1));
     world.delete_before(999);
     assert_eq!(world.round(), NOTHING);
@@ -226,6 +252,55 @@ fn a_share_group_loses_only_what_it_had_not_finished() {
         world.progress.first = FirstCommit { offset: 400, at_ms: 0, is_loaded: true };
         assert_eq!((world.round(), world.round()), (reported(3), NOTHING));
     }
+}
+
+#[test]
+fn an_abandoned_group_is_not_reported_for_each_partition() {
+    let mut first = World::observed(Members::None);
+    first.delete_before(400);
+    assert_eq!(first.round(), reported(390));
+    let mut world = World { other: first.position, ..World::observed(Members::None) };
+    world.at_risk_before = 1000;
+    assert_eq!((world.round(), world.position.is_at_risk()), (NOTHING, false));
+    world.delete_before(100);
+    assert_eq!(world.round(), NewLoss { expired: 90, ..NOTHING });
+    world.progress.members = Members::Subscribed;
+    assert_eq!(world.round(), NewLoss { reported: 90, ..NOTHING });
+}
+
+#[test]
+fn a_stopped_group_is_at_risk_while_the_segment_of_its_old_records_is_still_written() {
+    let mut world = World::observed(Members::None);
+    world.at_risk_before_ms = Some(1);
+    assert_eq!((world.round(), world.position.is_at_risk()), (NOTHING, false));
+    world.now_ms += COMMIT_DELAY_MS;
+    assert_eq!((world.round(), world.position.is_at_risk()), (NOTHING, true));
+}
+
+#[test]
+fn a_last_offset_in_the_bucket_is_taken_for_a_marker() {
+    let mut world =
+        World { is_evicted: true, end: 11, at_risk_before: 11, ..World::new(Members::None) };
+    assert_eq!((world.round(), world.position.is_at_risk()), (NOTHING, false));
+    world.delete_before(11);
+    assert_eq!(world.round(), NOTHING);
+}
+
+#[test]
+fn offsets_that_a_mirror_copies_may_trail_the_start() {
+    let mut world = World::observed(Members::AtSource);
+    world.commit(100);
+    world.delete_before(400);
+    assert_eq!((world.round(), world.position.loss()), (NOTHING, Loss::default()));
+}
+
+#[test]
+fn what_a_group_has_read_while_its_leader_gave_no_answer_is_no_loss() {
+    let mut world = World::new(Members::Subscribed);
+    world.change_coordinator();
+    world.commit(900);
+    (world.start, world.history) = (500, StartHistory::default());
+    assert_eq!((world.round(), world.position.loss()), (NOTHING, Loss::default()));
 }
 
 #[test]

@@ -5,6 +5,7 @@
 //! DescribeConfigs. What the client may not see is left out as if it did not exist.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::time::Duration;
 
 use ottla_common::clock::wall_time_ms;
 use ottla_common::types::TopicPartition;
@@ -41,6 +42,9 @@ const GROWING_MAX: usize = 3;
 /// A failing disk makes thousands of replicas unusable.
 const UNUSABLE_MAX: usize = 10;
 
+/// How long a query waits for a new check of the groups.
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(2);
+
 struct Asker<'a> {
     context: &'a Context,
     query: &'a HistoryQuery,
@@ -56,7 +60,7 @@ pub(super) fn handle(context: Context, request: DescribeClusterRequest) -> Serve
     }
     Served::Later(Box::pin(async move {
         if query.refreshes_losses {
-            context.parts.lag.refresh().await;
+            context.parts.lag.refresh(REFRESH_TIMEOUT).await;
         }
         let coordinators = if query.coordinators { coordinators(&context).await } else { None };
         reply(&context, &request, &HistoryReport { coordinators, ..report(&context, &query) })

@@ -60,7 +60,7 @@ fn note_refusal(context: &Context, wanted: &WantedPartition, data: &PartitionDat
             if let Some(topic) = topic.filter(|_| (0..start).contains(&offset))
                 && let Ok(partition) = context.parts.replicas.partition(topic, wanted.key.1)
             {
-                partition.log().note_miss(Miss::of_fetch(offset, start));
+                context.parts.lag.note_miss(&partition, Miss::of_fetch(offset, start));
             }
             let message = format!("asked for offset {offset}, but the log had {start} to {end}");
             (IncidentKind::OutOfRange, message)

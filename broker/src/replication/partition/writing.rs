@@ -265,7 +265,6 @@ impl Partition {
         if target < 0 {
             return Err(ErrorCode::OffsetOutOfRange);
         }
-        self.log().note_trim(target);
         let is_valid = target <= self.high_watermark();
         if is_valid && self.log().starts_in_bucket() && target > self.log().log_start_offset() {
             // The pointer moves first. The caller tries again.

@@ -40,18 +40,25 @@ impl UnifiedLog {
         self.note_start(is_leader);
         let end = self.local().offsets().high_watermark;
         let report = self.start_history.lock().report(lowest, end, monotonic_ms())?;
-        Some(LogReport { at_risk_before: self.at_risk_before(), ..report })
+        let limits = RetentionLimits::of(&self.config(), self.logs.clock().is_trusted());
+        let limits = limits.percent(RISK_PERCENT);
+        Some(LogReport {
+            at_risk_before: self.at_risk_before(limits),
+            at_risk_before_ms: limits
+                .max_age_ms
+                .map(|age_ms| wall_time_ms().saturating_sub(age_ms)),
+            ..report
+        })
     }
 
-    fn at_risk_before(&self) -> i64 {
+    fn at_risk_before(&self, limits: RetentionLimits) -> i64 {
         let log = self.local();
         let remote_risk = self.remote_risk.load(Ordering::Relaxed);
         // Retention deletes from the start, so it reaches the disk only after the bucket.
         if self.has_remote_part() && remote_risk < log.local_start_offset() {
             return remote_risk;
         }
-        let limits = RetentionLimits::of(&log.config(), self.logs.clock().is_trusted());
-        let local_risk = log.estimate_start_within(limits.percent(RISK_PERCENT), wall_time_ms());
+        let local_risk = log.estimate_start_within(limits, wall_time_ms());
         if self.starts_in_bucket() { local_risk.max(remote_risk) } else { local_risk }
     }
 }

@@ -4,11 +4,12 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use futures_util::{Stream, StreamExt, stream};
+use futures_util::{StreamExt, stream};
 use ottla_client::admin::{Admin, ListedGroup};
 use ottla_common::kafka_client::ClientError;
 use ottla_common::types::BrokerId;
 use ottla_protocol::error_code::ErrorCode;
+use tokio::time::timeout;
 
 use super::{Offsets, committed_offsets, start_offsets};
 use crate::history::within;
@@ -44,23 +45,34 @@ impl GroupProgress {
     }
 }
 
-/// All groups that read topics, sorted.
-pub(super) async fn list(admin: &Admin) -> Result<Listed, ClientError> {
+/// All groups that read topics. Their offsets may wait for replicas, but only for `time_limit`.
+pub(super) async fn list(admin: &Admin, time_limit: Duration) -> Result<Listed, ClientError> {
     let cluster = admin.cluster();
-    let listed = cluster.ask_all(|broker| cluster.retry(move || list_of(admin, broker))).await?;
+    let listed =
+        cluster.ask_all(|broker| cluster.retry(move || list_of(admin, broker, time_limit))).await?;
     // Two brokers may list a group while it moves.
     let all: BTreeMap<_, _> = listed.into_iter().flat_map(|(_, groups)| groups).collect();
     Ok(all.into_iter().collect())
 }
 
-async fn list_of(admin: &Admin, broker: BrokerId) -> Result<Listed, ClientError> {
+async fn list_of(
+    admin: &Admin,
+    broker: BrokerId,
+    time_limit: Duration,
+) -> Result<Listed, ClientError> {
     let coordinator = admin.groups_of(broker).await?;
     let readers = coordinator.list().await?.into_iter().filter(reads_topics);
     let (shared, others): (Vec<_>, Vec<_>) = readers.partition(|group| group.kind == "share");
     let mut listed: Listed = shared.into_iter().map(|group| (group.id, None)).collect();
+    let began = Instant::now();
     for groups in others.chunks(GROUPS_PER_REQUEST) {
         let ids: Vec<&str> = groups.iter().map(|group| group.id.as_str()).collect();
-        for (id, offsets) in coordinator.offsets(&ids, false).await? {
+        let time_left = time_limit.saturating_sub(began.elapsed());
+        let Ok(answers) = timeout(time_left, coordinator.offsets(&ids, false)).await else {
+            listed.extend(groups.iter().map(|group| (group.id.clone(), None)));
+            continue;
+        };
+        for (id, offsets) in answers? {
             let progress = offsets.ok().map(|offsets| {
                 let committed = offsets.committed.into_iter().map(|(name, at)| (name, at.offset));
                 GroupProgress { committed: committed.collect(), unfinished: Offsets::new() }
@@ -77,20 +89,21 @@ fn reads_topics(group: &ListedGroup) -> bool {
         || matches!(group.kind.as_str(), "consumer" | "share" | "streams")
 }
 
-/// Reads the groups that have no progress yet, all within `time_limit`.
-pub(super) fn complete(
+/// Reads the groups that have no progress yet, all within `time_limit`. Keeps their order.
+pub(super) async fn complete(
     admin: &Admin,
     listed: Listed,
     time_limit: Duration,
-) -> impl Stream<Item = Result<(String, GroupProgress), ClientError>> {
+) -> Vec<Result<(String, GroupProgress), ClientError>> {
     let began = Instant::now();
-    let read = stream::iter(listed).map(move |(group, known)| async move {
+    let read = stream::iter(listed).enumerate().map(|(index, (group, known))| async move {
         let time_left = time_limit.saturating_sub(began.elapsed());
         let progress = match known {
-            Some(progress) => progress,
-            None => within(time_left, "OffsetFetch", GroupProgress::read(admin, &group)).await?,
+            Some(progress) => Ok(progress),
+            None => within(time_left, "OffsetFetch", GroupProgress::read(admin, &group)).await,
         };
-        Ok((group, progress))
+        (index, progress.map(|progress| (group, progress)))
     });
-    read.buffered(GROUPS_AT_ONCE)
+    let read: BTreeMap<_, _> = read.buffer_unordered(GROUPS_AT_ONCE).collect().await;
+    read.into_values().collect()
 }

@@ -78,7 +78,7 @@ pub(crate) async fn run(context: &Context, arguments: &ApplyArguments) -> anyhow
     print_notes(&changes, arguments.dry_run);
     if !arguments.dry_run {
         let limited: Vec<&str> = changes.list.iter().filter_map(limited_topic).collect();
-        print_size_limit(&admin, &limited, true).await;
+        print_size_limit(&admin, &limited, None).await;
     }
     match (changes.list.is_empty(), arguments.dry_run) {
         (true, _) => output.done("No changes: the cluster has what the file says"),

@@ -11,7 +11,7 @@ use ottla_operations::size_limit::RETENTION_BYTES;
 use crate::context::Context;
 use crate::key_values::config_pairs;
 use crate::output::{Output, misuse};
-use crate::size_limit::print_size_limit;
+use crate::size_limit::{limit_among, print_size_limit};
 
 /// The resources that have configs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -72,6 +72,7 @@ pub(crate) async fn run(context: &Context, command: ConfigsCommand) -> anyhow::R
         }
         ConfigsCommand::Set { kind, name, configs } => {
             let changes = config_pairs("configs", &configs)?;
+            let new_limit = limit_among(&changes);
             let sets_limit = changes.iter().any(|(key, _)| key.ends_with(RETENTION_BYTES));
             let changes: Vec<ConfigChange> =
                 changes.into_iter().map(|(key, value)| ConfigChange::set(key, value)).collect();
@@ -79,10 +80,10 @@ pub(crate) async fn run(context: &Context, command: ConfigsCommand) -> anyhow::R
             alter(&admin, resource(kind, &name)?, changes).await?;
             context.output.done(format_args!("Set {} of {name}", count_of(set, "config")))?;
             if sets_limit && kind == ResourceKind::Topic {
-                print_size_limit(&admin, &[&name], true).await;
+                print_size_limit(&admin, &[&name], new_limit).await;
             } else if sets_limit && let Ok(topics) = admin.list_topics().await {
                 let names: Vec<&str> = topics.iter().map(|topic| &*topic.name).collect();
-                print_size_limit(&admin, &names, true).await;
+                print_size_limit(&admin, &names, None).await;
             }
             Ok(())
         }

@@ -14,7 +14,7 @@ use ottla_client::admin::{Admin, GroupDescription, TaskIds};
 use ottla_common::types::TopicPartition;
 use ottla_operations::health::HealthProblem;
 use ottla_operations::lag::Lags;
-use ottla_operations::losses::Losses;
+use ottla_operations::losses::{Freshness, Losses};
 use ottla_operations::offset_reset::group_state;
 use serde_json::{Value, json};
 
@@ -272,7 +272,8 @@ pub(crate) async fn lag(context: &Context, arguments: &LagArguments) -> anyhow::
 
 async fn print_lag(output: Output, admin: &Admin, arguments: &LagArguments) -> anyhow::Result<()> {
     let all = lags_of(admin, arguments.groups.clone()).await?;
-    let losses = Losses::read_fresh(admin.cluster()).await;
+    let freshness = if arguments.watch.is_some() { Freshness::Recent } else { Freshness::New };
+    let losses = Losses::read(admin, &arguments.groups, freshness).await;
     let mut rows: Vec<[Value; 6]> = Vec::new();
     for (group, lags) in all {
         let is_named = !arguments.groups.is_empty();

@@ -19,7 +19,7 @@ use ottla_protocol::error_code::ErrorCode;
 use crate::context::Context;
 use crate::key_values::config_pairs;
 use crate::output::Output;
-use crate::size_limit::print_size_limit;
+use crate::size_limit::{limit_among, print_size_limit};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum TopicsCommand {
@@ -159,8 +159,9 @@ async fn create(output: Output, admin: &Admin, arguments: &CreateArguments) -> a
             }
         }
     }
-    if !arguments.dry_run && configs.iter().any(|(key, _)| key == RETENTION_BYTES) {
-        print_size_limit(admin, &Vec::from_iter(made.iter().map(String::as_str)), true).await;
+    if !arguments.dry_run && configs.iter().any(|(key, _)| key.ends_with(RETENTION_BYTES)) {
+        let made: Vec<&str> = made.iter().map(String::as_str).collect();
+        print_size_limit(admin, &made, limit_among(&configs)).await;
     }
     fail_if_any(&failures)
 }

@@ -238,7 +238,7 @@ pub(super) async fn set_config(visit: &Visit, form: &mut Form) -> Outcome<Plan> 
         && let Ok(Some(limit)) = SizeLimit::read(&admin, &[&resource.name], Some(bytes)).await
     {
         let excess = limit.warning().map(|text| format!("; {text}")).unwrap_or_default();
-        *warning = format!("{warning} {}{excess}.", limit.summary());
+        *warning = format!("{warning} Note that {}{excess}.", limit.summary());
     }
     let run = async move {
         configs::alter(&admin, resource, vec![change]).await?;

@@ -110,7 +110,9 @@ fn offsets(visit: &Visit, group: &GroupRow, members: &[GroupMember]) -> Markup {
                     @let lost = visit.snapshot().losses.of(&group.id, &at.partition, gap);
                     @if let Some(lost @ 1..) = lost {
                         (ui::status(Tone::Bad, &format!("Lost {}", text::count_of(lost, "offset"))))
-                    } @else if waited_ms >= WAIT_SHOWN_FROM_MS {
+                        " "
+                    }
+                    @if waited_ms >= WAIT_SHOWN_FROM_MS {
                         (ui::status(
                             still_tone,
                             &format!("Still for {}", text::duration(waited_ms)),

@@ -15,7 +15,8 @@ use ottla_common::kafka_client::ClientError;
 use ottla_common::types::{BrokerId, TopicPartition};
 use ottla_operations::bucket::BucketStatus;
 use ottla_operations::connect::ConnectClient;
-use ottla_operations::losses::Losses;
+use ottla_operations::health::HealthProblem;
+use ottla_operations::losses::{Freshness, Losses};
 use ottla_operations::mirror;
 use ottla_operations::rates::{Rate, TrafficReading};
 use ottla_protocol::error_code::ErrorCode;
@@ -76,7 +77,11 @@ impl SnapshotReader {
         }
         // Commits before ends, so that no commit seems to lie beyond the end of its log.
         let reading = groups::read(&self.admin, &metadata, &mut snapshot);
-        let ((), losses) = tokio::join!(reading, Losses::read_recent(self.admin.cluster()));
+        let ((), losses) = tokio::join!(reading, Losses::read(&self.admin, &[], Freshness::Recent));
+        if losses.is_partial() {
+            let sentence = crate::text::sentence(&HealthProblem::LossesUnknown.to_string());
+            snapshot.group_warnings.push(sentence);
+        }
         snapshot.losses = losses;
         let elapsed_s = self.read_offsets(&mut snapshot).await;
         if monotonic_ms() >= self.denied_until_ms {

@@ -41,7 +41,7 @@ pub(crate) async fn run(
     if let Some(partitions) = arguments.partitions {
         add_partitions(admin, topic, partitions, None).await?;
         output.done(format_args!("Topic {topic} now has {partitions} partitions"))?;
-        print_size_limit(admin, &[topic], false).await;
+        print_size_limit(admin, &[topic], None).await;
     }
     match arguments.replication_factor {
         Some(factor) => change_factor(output, admin, arguments, factor.into()).await,
@@ -82,7 +82,7 @@ async fn change_factor(
     }
     announced(|| "the replicas to be in sync".to_owned(), wait(output, admin, &plan)).await?;
     output.done(format_args!("Topic {topic} now has replication factor {factor}"))?;
-    print_size_limit(admin, &[topic], false).await;
+    print_size_limit(admin, &[topic], None).await;
     Ok(())
 }
 
