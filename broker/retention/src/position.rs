@@ -126,8 +126,10 @@ pub struct Position {
     /// When the group last lost offsets, or stood before the start.
     behind_at_ms: u64,
     moved_at_ms: u64,
-    /// When retention last deleted records and left the group before the start.
+    /// When a loss was last reported that left the group before the start.
     overtaken_at_ms: Option<u64>,
+    /// Whether it has stood before the start since an earlier coordinator, for an unknown cause.
+    has_old_gap: bool,
     /// Whether a round has seen what follows the group's offset.
     knows_next: bool,
     unreported: i64,
@@ -144,9 +146,9 @@ impl Position {
         self.loss
     }
 
-    /// The deleted offsets that members may have read, and have yet to commit.
-    pub fn uncommitted_deleted(&self) -> i64 {
-        (self.log_start - self.settled).max(0)
+    /// Whether offsets were deleted that members may have read, and have yet to commit.
+    pub fn is_undecided(&self) -> bool {
+        self.settled < self.log_start
     }
 
     /// When a loss was last reported, if that was within a day.
@@ -180,11 +182,7 @@ impl Position {
         let Observation { progress, log, monotonic_ms: now_ms, .. } = *seen;
         let mut seen = *seen;
         let previous = match self.previous.replace(progress) {
-            None => {
-                let offset = self.begin(&seen);
-                seen.stands_since_loss |= self.overtaken_at_ms.is_some();
-                Progress { offset, ..progress }
-            }
+            None => Progress { offset: self.begin(&seen), ..progress },
             Some(previous) if is_rewound(&previous, &progress) => {
                 // A group that is reset to an offset before the start loses nothing by that.
                 self.settled = progress.first.offset.max(self.log_start);
@@ -199,12 +197,14 @@ impl Position {
         let has_moved = previous.offset != progress.offset;
         if has_moved {
             (self.moved_at_ms, seen.stands_since_loss) = (now_ms, false);
+            (self.has_old_gap, self.knows_next) = (false, false);
         }
+        seen.stands_since_loss |= self.has_old_gap;
         self.observe_lag(&seen, has_moved);
         // A member may have read more than it has committed.
         let is_reading = progress.members == Members::Subscribed && !self.is_stalled(now_ms);
         let found = self.observe_loss(&seen, &previous, is_reading);
-        if found.expired > 0 && progress.offset < log.start {
+        if found.reported > 0 && progress.offset < log.start {
             (self.overtaken_at_ms, seen.stands_since_loss) = (Some(now_ms), true);
         }
         if let Some(count) = self.count.filter(|count| count.from <= self.settled) {
@@ -235,11 +235,11 @@ impl Position {
         self.settled = offset;
         self.skip_marker(offset, log);
         let start = log.start_as_of(age_ms);
-        if first.is_loaded {
+        if first.is_loaded && members != Members::AtSource {
             // The previous coordinator has reported this part.
             self.lose(seen.progress.offset..start, i64::MAX, seen);
             self.unreported = self.loss.expired;
-            self.overtaken_at_ms = (self.unreported > 0).then_some(seen.monotonic_ms);
+            self.has_old_gap = self.unreported > 0;
         }
         self.settled = self.settled.max(start);
         offset
@@ -293,6 +293,7 @@ impl Position {
                 self.lose(miss.offset..miss.start, miss.count, seen);
             }
         }
+        self.skip_marker(progress.offset, log);
         if !is_reading {
             // Only the leader knows which offsets a share group has finished.
             let unfinished = (log.end - progress.offset).saturating_sub(progress.finished).max(1);

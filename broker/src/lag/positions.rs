@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
+use ottla_common::clock;
 use ottla_common::quantities::count_of;
 use ottla_common::types::{BrokerId, TopicId};
 use ottla_groups::shard::GroupPartition;
@@ -156,7 +157,7 @@ impl Followed {
             is_stalled: position.is_stalled(monotonic_ms),
             is_at_risk: position.is_at_risk(),
             loss: position.loss(),
-            uncommitted_deleted: position.uncommitted_deleted(),
+            is_undecided: position.is_undecided(),
             reported_at_ms: position.reported_at_ms(),
         };
         (figures, found.unwrap_or_default())
@@ -165,9 +166,13 @@ impl Followed {
 
 /// A group without offsets continues where its `auto.offset.reset` says.
 fn log_removals(removed: HashMap<Key, Position>, image: &MetadataImage) {
+    let now_ms = clock::monotonic_ms();
     let mut unread: BTreeMap<_, i64> = BTreeMap::new();
     for ((group, topic_id, _), position) in removed {
-        if let Some(topic) = image.topic_by_id(topic_id).filter(|_| position.lag() > 0) {
+        if let Some(topic) = image
+            .topic_by_id(topic_id)
+            .filter(|_| position.lag() > 0 && position.is_stalled(now_ms))
+        {
             *unread.entry((group, topic.name.clone())).or_default() += position.lag();
         }
     }

@@ -41,7 +41,7 @@ pub(crate) struct PartitionLag {
     pub is_stalled: bool,
     pub is_at_risk: bool,
     pub loss: Loss,
-    pub uncommitted_deleted: i64,
+    pub is_undecided: bool,
     pub reported_at_ms: Option<u64>,
 }
 
@@ -64,11 +64,12 @@ impl TopicLag {
         let mut found = GroupLoss::default();
         for partition in &self.partitions {
             let Loss { expired, trimmed } = partition.loss;
-            if let lost @ 1.. = expired + trimmed + partition.uncommitted_deleted {
+            if let lost @ 1.. = expired + trimmed {
                 found.partitions.insert(partition.number, lost);
             }
             found.expired += expired;
             found.partitions_at_risk += usize::from(partition.is_at_risk);
+            found.undecided.extend(partition.is_undecided.then_some(partition.number));
             found.unchecked.extend((!partition.is_checked).then_some(partition.number));
         }
         let reported = self.partitions.iter().filter_map(|partition| partition.reported_at_ms);

@@ -21,8 +21,7 @@ pub struct LossReport {
 pub struct GroupLoss {
     pub group: String,
     pub topic: String,
-    /// The lost offsets of each partition that has any, including trimmed ones, and those that
-    /// members may have read and have yet to commit.
+    /// The lost offsets of each partition that has any, including trimmed ones.
     pub partitions: BTreeMap<i32, i64>,
     /// The lost offsets of all partitions, without trimmed ones.
     pub expired: i64,
@@ -31,6 +30,8 @@ pub struct GroupLoss {
     pub partitions_at_risk: usize,
     /// The partitions whose leaders have not answered, and where more may be lost.
     pub unchecked: BTreeSet<i32>,
+    /// The partitions with deleted offsets that members may have read, and have yet to commit.
+    pub undecided: BTreeSet<i32>,
 }
 
 /// Losses come before risks, and recent ones first.

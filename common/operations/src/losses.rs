@@ -19,7 +19,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(4);
 pub struct Losses {
     /// Sorted by group and topic.
     report: LossReport,
-    /// False for Kafka and older brokers.
+    /// False if only Kafka or older brokers have answered.
     is_offered: bool,
 }
 
@@ -51,7 +51,7 @@ impl Losses {
             ..Default::default()
         };
         let answers = history::ask_each(admin.cluster(), &brokers, &query, ANSWER_TIMEOUT).await;
-        let mut all = Self::default();
+        let mut all = Self { is_offered: answers.values().all(Result::is_err), ..Self::default() };
         all.report.is_complete = !answers.is_empty();
         for answer in answers.into_values() {
             let found = answer.ok().and_then(|answer| answer.history?.losses);
@@ -86,7 +86,8 @@ impl Losses {
         let found = found.ok().and_then(|index| groups.get(index));
         let lost = found.and_then(|loss| loss.partitions.get(&name.partition).copied());
         if found.map_or(self.report.is_complete, |loss| !loss.unchecked.contains(&name.partition)) {
-            return Some(lost.unwrap_or(0));
+            let is_undecided = found.is_some_and(|loss| loss.undecided.contains(&name.partition));
+            return if is_undecided { lost } else { lost.or(Some(0)) };
         }
         // One offset may be the marker after the group's last record.
         lost.max(gap.filter(|gap| *gap > 1))

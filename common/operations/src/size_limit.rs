@@ -26,7 +26,7 @@ pub struct SizeLimit {
     replicas: usize,
     on_disks: f64,
     in_bucket: f64,
-    has_local_limit: bool,
+    has_tiered_topic: bool,
     /// With one more segment for each replica, since retention deletes only whole ones.
     by_broker: BTreeMap<BrokerId, f64>,
     /// The size of each log directory's volume, for the brokers that report them.
@@ -82,30 +82,22 @@ impl SizeLimit {
 
     fn add_partition(&mut self, limits: &PartitionLimits, replicas: &[BrokerId]) {
         self.partitions += 1;
-        self.in_bucket += limits.in_bucket.unwrap_or(0.0);
-        let Some(on_disk) = limits.on_disk else { return };
-        self.has_local_limit |= limits.is_tiered;
+        self.in_bucket += limits.in_bucket;
+        self.has_tiered_topic |= limits.is_tiered;
         for broker in replicas {
             self.replicas += 1;
-            self.on_disks += on_disk;
-            *self.by_broker.entry(*broker).or_default() += on_disk + limits.segment;
+            self.on_disks += limits.on_disk;
+            *self.by_broker.entry(*broker).or_default() += limits.on_disk + limits.segment;
         }
     }
 
     /// The total, beside the size of the disks.
     pub fn summary(&self) -> String {
         let subject = match &self.topics[..] {
-            [only] => format!("the limit applies to each partition, so {only} keeps"),
-            several => {
-                let topics = count_of(several.len(), "topic");
-                format!("the limit applies to each partition, so {topics} keep")
-            }
+            [only] => only.clone(),
+            several => count_of(several.len(), "topic"),
         };
         let partitions = count_of(self.partitions, "partition");
-        let bucket = format!("{} in the bucket", size_text(self.in_bucket));
-        if self.replicas == 0 {
-            return format!("{subject} {bucket} ({partitions})");
-        }
         let mut disks = size_text(self.volumes.values().flatten().map(|size| *size as f64).sum());
         if self.volumes.len() < self.by_broker.len() {
             "an unknown size".clone_into(&mut disks);
@@ -114,10 +106,14 @@ impl SizeLimit {
             // Directories of one size may share a volume.
             disks.insert_str(0, "at most ");
         }
-        let bucket = if self.in_bucket > 0.0 { format!(", and {bucket}") } else { String::new() };
+        let bucket = if self.in_bucket > 0.0 {
+            format!(", and {} in the bucket", size_text(self.in_bucket))
+        } else {
+            String::new()
+        };
         format!(
-            "{subject} {} ({partitions}, {}), or up to {} with whole segments, on disks of \
-             {disks}{bucket}",
+            "the limit applies to each partition, so {subject} can take {} ({partitions}, {}), or \
+             {} with whole segments, on disks of {disks}{bucket}",
             size_text(self.on_disks),
             count_of(self.replicas, "replica"),
             size_text(self.by_broker.values().sum()),
@@ -126,8 +122,8 @@ impl SizeLimit {
 
     /// Names a broker whose disks these topics alone can fill.
     pub fn warning(&self) -> Option<String> {
-        let hint = if self.has_local_limit {
-            " (local.retention.bytes limits that for tiered topics)"
+        let hint = if self.has_tiered_topic {
+            " (for tiered topics, lower only local.retention.bytes)"
         } else {
             ""
         };
@@ -142,8 +138,8 @@ impl SizeLimit {
 
 struct PartitionLimits {
     is_tiered: bool,
-    on_disk: Option<f64>,
-    in_bucket: Option<f64>,
+    on_disk: f64,
+    in_bucket: f64,
     segment: f64,
 }
 
@@ -155,10 +151,13 @@ impl PartitionLimits {
         value("cleanup.policy").filter(|policy| policy.contains("delete"))?;
         let limit = size(new_limit.or_else(|| number(RETENTION_BYTES)));
         let is_tiered = value("remote.storage.enable") == Some("true");
-        let (on_disk, in_bucket) =
-            if is_tiered { (size(number("local.retention.bytes")), limit) } else { (limit, None) };
-        let segment = size(number("segment.bytes"))?;
-        on_disk.or(in_bucket).map(|_| Self { is_tiered, on_disk, in_bucket, segment })
+        let local_limit = size(number("local.retention.bytes")).filter(|_| is_tiered);
+        Some(Self {
+            is_tiered,
+            on_disk: local_limit.or(limit)?,
+            in_bucket: limit.filter(|_| is_tiered).unwrap_or(0.0),
+            segment: size(number("segment.bytes"))?,
+        })
     }
 }
 

@@ -257,12 +257,13 @@ async fn omitted_and_unknown_lags_are_counted() {
 async fn setting_a_size_limit_prints_its_total() {
     let site = Site::start().await;
     let notes = async |line| String::from_utf8(site.output(line).await.stderr).unwrap();
-    let create = "topics create logs -p 24 -r 2 -c retention.bytes=1MB -c segment.bytes=2MB";
+    let create =
+        "topics create logs -p 24 -r 2 -c retention.bytes=1000000 -c segment.bytes=2000000";
     let fitting = notes(create).await;
-    let total = "logs keeps 48.0 MB (24 partitions, 48 replicas), or up to 144.0 MB";
+    let total = "logs can take 48.0 MB (24 partitions, 48 replicas), or 144.0 MB";
     assert!(fitting.contains(total), "{fitting}");
     assert!(!fitting.contains("Warning") && !fitting.contains("unknown"), "{fitting}");
-    let excessive = notes("configs set topic logs retention.bytes=1000TB").await;
+    let excessive = notes("configs set topic logs retention.bytes=1000000000000000").await;
     assert!(excessive.contains("Warning: broker 1 would store up to 24.0 PB"), "{excessive}");
     assert!(!notes("configs set topic logs retention.bytes=-1").await.contains("Note"));
     site.brokers.stop().await;

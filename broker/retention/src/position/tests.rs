@@ -236,6 +236,7 @@ fn a_new_coordinator_reports_a_recent_loss_and_only_shows_an_old_one() {
     world.delete_before(500);
     world.change_coordinator();
     assert_eq!((world.round().reported, world.position.loss().expired), (0, 490));
+    assert!(!stands_since_loss([&world.position].into_iter()), "the gap may be an old trim");
 }
 
 #[test]
@@ -278,7 +279,12 @@ fn a_stopped_group_is_at_risk_while_the_segment_of_its_old_records_is_still_writ
 }
 
 #[test]
-fn a_last_offset_in_the_bucket_is_taken_for_a_marker() {
+fn a_last_offset_that_no_round_has_seen_is_taken_for_a_marker() {
+    let mut world = World::observed(Members::None);
+    world.delete_before(1000);
+    world.commit(999);
+    assert_eq!(world.round(), NOTHING);
+
     let mut world =
         World { is_evicted: true, end: 11, at_risk_before: 11, ..World::new(Members::None) };
     assert_eq!((world.round(), world.position.is_at_risk()), (NOTHING, false));
@@ -291,6 +297,9 @@ fn offsets_that_a_mirror_copies_may_trail_the_start() {
     let mut world = World::observed(Members::AtSource);
     world.commit(100);
     world.delete_before(400);
+    assert_eq!((world.round(), world.position.loss()), (NOTHING, Loss::default()));
+    world.now_ms += LEADER_MEMORY_MS;
+    world.change_coordinator();
     assert_eq!((world.round(), world.position.loss()), (NOTHING, Loss::default()));
 }
 
@@ -310,18 +319,18 @@ fn each_offset_that_a_consumer_misses_is_counted_once() {
         let members = if random.bool() { Members::None } else { Members::Subscribed };
         let mut world = World::observed(members);
         let (mut missed, mut counted, mut reported) = (0, 0, 0);
-        // It ends with a fetch and a round.
+        // It ends with a fetch and a round. Offsets are even, since one may pass for a marker.
         for action in Vec::from_iter((0..200).map(|_| random.u8(..5)).chain([3, 4])) {
             let offset = world.progress.offset;
             match action {
-                0 => world.end += random.i64(0..100),
-                1 => world.delete_before(random.i64(world.start..=world.end)),
+                0 => world.end += 2 * random.i64(0..50),
+                1 => world.delete_before(random.i64(world.start..=world.end) / 2 * 2),
                 2 | 3 if offset < world.start => {
                     missed += world.start - offset;
                     world.miss(offset);
                     world.commit(if random.bool() { world.start } else { world.end });
                 }
-                2 | 3 => world.commit(random.i64(offset..=world.end)),
+                2 | 3 => world.commit(random.i64(offset..=world.end) / 2 * 2),
                 _ => {
                     let found = world.round();
                     counted += found.expired;
