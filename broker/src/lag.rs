@@ -30,7 +30,7 @@ use crate::peers::Peers;
 use crate::replication::partition::Partition;
 use crate::replication::replica_manager::ReplicaManager;
 use crate::share::state_client::StateClient;
-use positions::{Answers, Positions};
+use positions::{Answers, Findings, Positions};
 use probe::{Probe, ProbeAnswer, Prober};
 use report::LagReport;
 
@@ -45,6 +45,9 @@ const PAUSE_MIN: Duration = Duration::from_millis(200);
 
 /// The misses at followers that may wait to be sent to their leaders.
 const UNSENT_MISSES_MAX: usize = 10_000;
+
+/// How long a miss may take to reach the leader. It must not seem later than the commit after it.
+const SENDING_MS: u64 = 5_000;
 
 /// Where a round reads.
 pub(crate) struct LagSources {
@@ -98,7 +101,7 @@ impl LagWatch {
         let mut unsent = self.unsent_misses.lock();
         if unsent.len() < UNSENT_MISSES_MAX {
             let probe = Probe::new(partition.topic_partition(), partition.topic_id());
-            unsent.push(Probe { miss: Some(miss), ..probe });
+            unsent.push(Probe { miss: Some(Miss { ago_ms: SENDING_MS, ..miss }), ..probe });
             self.has_misses.notify_one();
         }
     }
@@ -137,9 +140,13 @@ impl LagWatch {
             positions.take_commits(commits, &image);
             positions.probes(&image)
         });
+        let asked_at_ms = sources.groups.now().wall_time_ms;
         let answers = self.ask_all(&sources.peers, probes).await;
-        let wall_time_ms = sources.groups.now().wall_time_ms;
-        tasks::block_in_place(|| positions.observe(&answers, monotonic_ms(), wall_time_ms))
+        let jumps = tasks::block_in_place(|| positions.possible_jumps(&answers));
+        let past_commits = commits::read_past(&sources.groups, jumps, asked_at_ms).await;
+        let (monotonic_ms, wall_time_ms) = (monotonic_ms(), sources.groups.now().wall_time_ms);
+        let findings = Findings { answers, past_commits, monotonic_ms, wall_time_ms };
+        tasks::block_in_place(|| positions.observe(&findings))
     }
 
     async fn ask_all(&self, peers: &Peers, probes: HashMap<BrokerId, Vec<Probe>>) -> Answers {

@@ -17,3 +17,6 @@ pub(crate) const FOLLOWER_MEMORY_MS: u64 = 60_000;
 
 /// The deletions, and the misses, that one replica remembers: about 5 KB if it has them all.
 pub(crate) const EVENTS_MAX: usize = 64;
+
+/// How far two ages can be off that were measured on different clocks.
+pub(crate) const ROUNDING_MS: u64 = 20;

@@ -12,7 +12,7 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
-use crate::limits::{COMMIT_DELAY_MS, LOSS_MEMORY_MS};
+use crate::limits::{COMMIT_DELAY_MS, LOSS_MEMORY_MS, ROUNDING_MS};
 use crate::start_history::{LogReport, Miss};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,11 +63,20 @@ pub struct RecordCount {
     pub end: Option<i64>,
 }
 
+/// A recent commit. Its age is as of the moment before the leader was asked.
+#[derive(Clone, Copy, Debug)]
+pub struct PastCommit {
+    pub offset: i64,
+    pub ago_ms: u64,
+}
+
 /// The input of one round.
 #[derive(Clone, Copy, Debug)]
 pub struct Observation<'a> {
     pub share_group: Option<&'a str>,
     pub progress: Progress,
+    /// Some of the commits since `progress.first`. Needed only if [`Position::may_have_jumped`].
+    pub commits: &'a [PastCommit],
     /// [`stands_since_loss`] for all partitions of the topic, before this round.
     pub stands_since_loss: bool,
     /// Read after `progress`.
@@ -81,6 +90,13 @@ impl Observation<'_> {
     /// The misses that may be this group's.
     fn misses(&self) -> impl Iterator<Item = &Miss> {
         self.log.misses.iter().filter(|miss| miss.group.as_deref() == self.share_group)
+    }
+
+    /// Whether a commit shows that the group has read the records that some reader has missed: it
+    /// lies among them, or came before the miss.
+    fn has_read_past(&self, miss: &Miss) -> bool {
+        let mut later = self.commits.iter().filter(|commit| commit.offset > miss.offset);
+        later.any(|commit| commit.offset < miss.start || commit.ago_ms > miss.ago_ms + ROUNDING_MS)
     }
 }
 
@@ -126,6 +142,8 @@ pub struct Position {
     /// When the group last lost offsets, or stood before the start.
     behind_at_ms: u64,
     moved_at_ms: u64,
+    /// Whether the group has been committing again and again without members.
+    is_self_assigned: bool,
     /// When a loss was last reported that left the group before the start.
     overtaken_at_ms: Option<u64>,
     /// Whether it has stood before the start since an earlier coordinator, for an unknown cause.
@@ -178,6 +196,13 @@ impl Position {
         self.count.filter(|count| count.from == progress.offset.max(self.log_start))
     }
 
+    /// Whether the group has moved, since the last round, past records that some reader has missed.
+    pub fn may_have_jumped(&self, progress: &Progress, log: &LogReport) -> bool {
+        let previous = self.previous.filter(|previous| !is_rewound(previous, progress));
+        let from = previous.map_or(progress.first.offset, |previous| previous.offset);
+        log.misses.iter().any(|miss| spans(from..progress.offset, miss))
+    }
+
     pub fn observe(&mut self, seen: &Observation<'_>) -> NewLoss {
         let Observation { progress, log, monotonic_ms: now_ms, .. } = *seen;
         let mut seen = *seen;
@@ -196,13 +221,19 @@ impl Position {
         }
         let has_moved = previous.offset != progress.offset;
         if has_moved {
+            let is_steady = self.moved_at_ms > 0 && now_ms < self.moved_at_ms + COMMIT_DELAY_MS;
+            self.is_self_assigned = is_steady
+                && previous.members == Members::None
+                && progress.members == Members::None
+                && progress.offset > previous.offset;
             (self.moved_at_ms, seen.stands_since_loss) = (now_ms, false);
             (self.has_old_gap, self.knows_next) = (false, false);
         }
         seen.stands_since_loss |= self.has_old_gap;
         self.observe_lag(&seen, has_moved);
-        // A member may have read more than it has committed.
-        let is_reading = progress.members == Members::Subscribed && !self.is_stalled(now_ms);
+        // A consumer may have read more than it has committed.
+        let has_consumer = progress.members == Members::Subscribed || self.is_self_assigned;
+        let is_reading = has_consumer && !self.is_stalled(now_ms);
         let found = self.observe_loss(&seen, &previous, is_reading);
         if found.reported > 0 && progress.offset < log.start {
             (self.overtaken_at_ms, seen.stands_since_loss) = (Some(now_ms), true);
@@ -286,10 +317,8 @@ impl Position {
         let has_returned =
             has_joined || (is_active && seen.misses().any(|miss| miss.offset == came_from));
         for miss in seen.misses() {
-            // A fetch before the group's last known position was another reader's.
-            let may_be_own = miss.offset >= self.settled.min(came_from)
-                && (miss.offset < progress.offset || is_reading);
-            if miss.group.is_some() || may_be_own {
+            let has_jumped = spans(self.settled.min(came_from)..progress.offset, miss);
+            if miss.group.is_some() || (has_jumped && !seen.has_read_past(miss)) {
                 self.lose(miss.offset..miss.start, miss.count, seen);
             }
         }
@@ -323,7 +352,8 @@ impl Position {
             return;
         }
         let count = (offsets.end - from).min(count_max);
-        let trimmed = (seen.log.trimmed_to - from).clamp(0, count);
+        let Range { start, end } = seen.log.trimmed;
+        let trimmed = (end.min(offsets.end) - start.max(from)).clamp(0, count);
         self.loss.trimmed += trimmed;
         self.loss.expired += count - trimmed;
         (self.settled, self.behind_at_ms) = (offsets.end, seen.monotonic_ms);
@@ -367,6 +397,10 @@ pub fn lag(progress: &Progress, log: &LogReport, count: Option<RecordCount>) -> 
         count.map_or((0, progress.offset.max(log.start)), |count| (count.records, count.until));
     let unfinished = (log.end - progress.offset).saturating_sub(progress.finished);
     (records + (log.end - until).max(0)).min(unfinished).max(0)
+}
+
+fn spans(offsets: Range<i64>, miss: &Miss) -> bool {
+    offsets.start <= miss.offset && miss.start <= offsets.end
 }
 
 fn is_rewound(previous: &Progress, now: &Progress) -> bool {

@@ -2,6 +2,7 @@
 //! it, and which readers asked for records before it. Times are monotonic.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
@@ -18,11 +19,12 @@ pub struct Miss {
     pub start: i64,
     /// The offsets in between that the reader had not finished.
     pub count: i64,
+    pub ago_ms: u64,
 }
 
 impl Miss {
     pub fn of_fetch(offset: i64, start: i64) -> Self {
-        Self { group: None, offset, start, count: start.saturating_sub(offset) }
+        Self { group: None, offset, start, count: start.saturating_sub(offset), ago_ms: 0 }
     }
 }
 
@@ -32,8 +34,8 @@ pub struct LogReport {
     pub start: i64,
     /// The high watermark.
     pub end: i64,
-    /// DeleteRecords has asked for the deletion of everything before this offset.
-    pub trimmed_to: i64,
+    /// What the last calls of DeleteRecords have deleted, with no retention in between.
+    pub trimmed: Range<i64>,
     /// Retention will soon delete everything before this offset.
     pub at_risk_before: i64,
     /// A record with an earlier timestamp is near `retention.ms`, although its segment may stay.
@@ -69,7 +71,7 @@ struct Deletion {
 #[derive(Debug, Default)]
 pub struct StartHistory {
     start: Option<i64>,
-    trimmed_to: i64,
+    trimmed: Range<i64>,
     deletions: VecDeque<Deletion>,
     misses: VecDeque<(u64, Miss)>,
 }
@@ -90,14 +92,21 @@ impl StartHistory {
     }
 
     /// Call it before the start moves.
-    pub fn note_trim(&mut self, offset: i64) {
-        self.trimmed_to = self.trimmed_to.max(offset);
+    pub fn note_trim(&mut self, offsets: Range<i64>) {
+        if offsets.is_empty() {
+            return;
+        }
+        if offsets.start > self.trimmed.end {
+            self.trimmed.start = offsets.start;
+        }
+        self.trimmed.end = self.trimmed.end.max(offsets.end);
     }
 
     pub fn note_miss(&mut self, miss: Miss, now_ms: u64) {
         // A consumer without a reset policy may ask again and again.
-        self.misses.retain(|(_, known)| (known.offset, &known.group) != (miss.offset, &miss.group));
-        push(&mut self.misses, (now_ms, miss));
+        if !self.misses.iter().any(|(_, known)| *known == miss) {
+            push(&mut self.misses, (now_ms, miss));
+        }
     }
 
     /// Omits what concerns only offsets before `lowest`. `None` until the start is known.
@@ -107,13 +116,17 @@ impl StartHistory {
             offset: deletion.from,
             ended_ago_ms: now_ms.saturating_sub(deletion.at_ms),
         });
-        let misses = self.misses.iter().map(|(_, miss)| miss).filter(|miss| miss.start >= lowest);
-        let mut misses: Vec<Miss> = misses.cloned().collect();
+        let misses = self.misses.iter().filter(|(_, miss)| miss.start >= lowest);
+        let aged = |(at_ms, miss): &(u64, Miss)| Miss {
+            ago_ms: miss.ago_ms + now_ms.saturating_sub(*at_ms),
+            ..miss.clone()
+        };
+        let mut misses: Vec<Miss> = misses.map(aged).collect();
         misses.sort_by_key(|miss| miss.offset);
         Some(LogReport {
             start: self.start?,
             end,
-            trimmed_to: self.trimmed_to,
+            trimmed: self.trimmed.clone(),
             at_risk_before: 0,
             at_risk_before_ms: None,
             earlier_starts: earlier_starts.collect(),

@@ -1,23 +1,35 @@
 //! Reads the progress of all groups that this broker coordinates: committed offsets from its own
 //! shards, and the start offsets of share groups from their share coordinators.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
+use ottla_common::types::TopicId;
 use ottla_common::{panics, tasks};
 use ottla_groups::shard::GroupPartition;
 use ottla_metadata::image::MetadataImage;
-use ottla_retention::position::{FirstCommit, Progress};
+use ottla_retention::position::{FirstCommit, PastCommit, Progress};
 use tokio::time::{Instant, timeout_at};
 
 use super::LagSources;
+use crate::groups::Groups;
 use crate::share::state_client::StateClient;
 
 const SHARE_GROUPS_AT_ONCE: usize = 64;
 
 /// The partitions that each shard's groups read; `None` for a shard that cannot be read now.
 pub(super) type Commits = Vec<(i32, Option<Vec<GroupPartition>>)>;
+
+/// The group, the topic and the partition.
+pub(super) type Key = (Arc<str>, TopicId, i32);
+
+pub(super) type PastCommits = HashMap<Key, Vec<PastCommit>>;
+
+pub(super) fn key_of(read: &GroupPartition) -> Key {
+    (read.group.clone(), read.topic_id, read.name.partition)
+}
 
 pub(super) async fn read(
     sources: &LagSources,
@@ -68,4 +80,22 @@ async fn add_start_offsets(state: &StateClient, of_group: &mut [GroupPartition])
             members: read.members,
         });
     }
+}
+
+/// The recent commits of groups in partitions, each given with its shard. Ages are as of `at_ms`.
+pub(super) async fn read_past(
+    groups: &Groups,
+    wanted: Vec<(i32, GroupPartition)>,
+    at_ms: i64,
+) -> PastCommits {
+    let groups = groups.clone();
+    let reading = tasks::spawn_blocking(move || {
+        let past = |(shard, read): (i32, GroupPartition)| {
+            let found =
+                groups.read(shard, |machine| machine.past_commits(&read.group, &read.name, at_ms));
+            Some((key_of(&read), found.ok()?.skip_commit()?))
+        };
+        wanted.into_iter().filter_map(past).collect()
+    });
+    panics::propagate(reading.await).unwrap_or_default()
 }

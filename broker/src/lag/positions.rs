@@ -1,7 +1,6 @@
 //! The positions of all groups of this broker, kept from round to round.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::Arc;
 
 use ottla_common::clock;
 use ottla_common::quantities::count_of;
@@ -11,12 +10,14 @@ use ottla_metadata::image::MetadataImage;
 use ottla_retention::position::{self, Members, NewLoss, Observation, Position};
 use tracing::{info, warn};
 
-use super::commits::Commits;
+use super::commits::{Commits, Key, PastCommits, key_of};
 use super::probe::{Probe, ProbeAnswer, by_leader};
 use super::report::{LagReport, PartitionLag, TopicLag};
 
 /// A group without members counts as active for this long after a commit.
 const ACTIVE_MS: i64 = 3_600_000;
+
+const SKIPS_THE_REST: &str = "; with auto.offset.reset=latest it also skips those that are left";
 
 pub(super) type Answers = HashMap<(TopicId, i32), ProbeAnswer>;
 
@@ -34,11 +35,12 @@ pub(super) struct Positions {
     lost_offsets: u64,
 }
 
-/// The group, the topic and the partition.
-type Key = (Arc<str>, TopicId, i32);
-
-fn key_of(read: &GroupPartition) -> Key {
-    (read.group.clone(), read.topic_id, read.name.partition)
+/// What a round has learnt beyond the groups' offsets.
+pub(super) struct Findings {
+    pub answers: Answers,
+    pub past_commits: PastCommits,
+    pub monotonic_ms: u64,
+    pub wall_time_ms: i64,
 }
 
 impl Positions {
@@ -82,13 +84,24 @@ impl Positions {
         by_leader(probes.into_values(), image)
     }
 
+    /// The groups that have moved past records which some reader has missed, with their shards.
+    pub(super) fn possible_jumps(&self, answers: &Answers) -> Vec<(i32, GroupPartition)> {
+        let mut found = Vec::new();
+        for (shard, all) in &self.shards {
+            for Followed { read, position } in all {
+                if let Some(answer) = answers.get(&(read.topic_id, read.name.partition))
+                    && read.progress.is_some_and(|at| position.may_have_jumped(&at, &answer.log))
+                {
+                    found.push((*shard, read.clone()));
+                }
+            }
+        }
+        found
+    }
+
     /// Also logs the losses.
-    pub(super) fn observe(
-        &mut self,
-        answers: &Answers,
-        at_ms: u64,
-        wall_time_ms: i64,
-    ) -> LagReport {
+    pub(super) fn observe(&mut self, findings: &Findings) -> LagReport {
+        let Findings { monotonic_ms: at_ms, wall_time_ms, .. } = *findings;
         let is_same = |one: &Followed, other: &Followed| {
             one.read.topic_id == other.read.topic_id && one.read.group == other.read.group
         };
@@ -96,8 +109,7 @@ impl Positions {
         for of_topic in self.shards.values_mut().flat_map(|all| all.chunk_by_mut(is_same)) {
             let stands =
                 position::stands_since_loss(of_topic.iter().map(|followed| &followed.position));
-            let observe =
-                |followed: &mut Followed| followed.observe(answers, stands, at_ms, wall_time_ms);
+            let observe = |followed: &mut Followed| followed.observe(findings, stands);
             let (partitions, losses): (Vec<_>, Vec<_>) = of_topic.iter_mut().map(observe).unzip();
             let [Followed { read, .. }, ..] = &*of_topic else { continue };
             self.lost_offsets += losses.iter().map(|loss| loss.expired.unsigned_abs()).sum::<u64>();
@@ -119,13 +131,8 @@ impl Positions {
 }
 
 impl Followed {
-    fn observe(
-        &mut self,
-        answers: &Answers,
-        stands_since_loss: bool,
-        monotonic_ms: u64,
-        wall_time_ms: i64,
-    ) -> (PartitionLag, NewLoss) {
+    fn observe(&mut self, findings: &Findings, stands_since_loss: bool) -> (PartitionLag, NewLoss) {
+        let Findings { ref answers, ref past_commits, monotonic_ms, wall_time_ms } = *findings;
         let Self { read, position } = self;
         let answer = answers.get(&(read.topic_id, read.name.partition));
         let (mut lag, mut found) = (None, None);
@@ -136,6 +143,7 @@ impl Followed {
                 let seen = Observation {
                     share_group,
                     progress,
+                    commits: past_commits.get(&key_of(read)).map_or(&[], Vec::as_slice),
                     stands_since_loss,
                     log,
                     count,
@@ -188,7 +196,8 @@ fn log_losses(read: &GroupPartition, losses: &[NewLoss]) {
     let expired: i64 = losses.iter().map(|loss| loss.reported).sum();
     if expired > 0 {
         let offsets = count_of(expired, "unread offset");
-        warn!("group {group:?} has lost {offsets} of {topic} to retention");
+        let hint = if read.is_shared { "" } else { SKIPS_THE_REST };
+        warn!("group {group:?} has lost {offsets} of {topic} to retention{hint}");
     }
     let trimmed: i64 = losses.iter().map(|loss| loss.trimmed).sum();
     if trimmed > 0 {

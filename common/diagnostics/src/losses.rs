@@ -41,6 +41,13 @@ pub enum LossWarning {
     AtRisk { group: String, topic: String, partitions: usize },
 }
 
+impl LossWarning {
+    /// Whether it still raises an alert.
+    pub fn is_current(&self) -> bool {
+        matches!(self, Self::AtRisk { .. } | Self::Lost { ago_ms: ..3_600_000, .. })
+    }
+}
+
 impl LossReport {
     pub fn warnings(&self) -> Vec<LossWarning> {
         let mut warnings = Vec::new();

@@ -13,7 +13,7 @@ use crate::scrub::DamageReport;
 pub struct HistoryQuery {
     /// Asks for these topics' replicas, with their readers and writers.
     pub topics: Vec<String>,
-    /// Asks the group's coordinator for its history.
+    /// Asks the group's coordinator for its history and its losses.
     pub group: Option<String>,
     /// Asks for the replicas that such a client uses: see [`ClientName::is`].
     pub client: Option<String>,
@@ -23,7 +23,7 @@ pub struct HistoryQuery {
     pub replicas_only: bool,
     /// Has the broker ask the coordinators how they are, which may take seconds.
     pub coordinators: bool,
-    /// Asks for the losses of the groups that the broker coordinates.
+    /// Asks for the losses of all groups that the broker coordinates.
     pub losses: bool,
     /// Has the broker check its groups first, which may take seconds.
     pub refreshes_losses: bool,

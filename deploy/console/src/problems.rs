@@ -25,6 +25,7 @@ const SUSPECT_AFTER_MS: i64 = 6_000;
 const CERTAIN_AFTER_MS: i64 = 60_000;
 /// With more topics in trouble the overview speaks of the cluster.
 const TOPICS_NAMED_MAX: usize = 3;
+const NEW_LOSSES_MAX: usize = 3;
 const CONNECTORS_NAMED_MAX: usize = 3;
 /// Longer than a new connector waits for a worker, or one that is moved to another.
 const WITHOUT_WORKER_MAX: Duration = Duration::from_secs(10);
@@ -79,14 +80,21 @@ pub(crate) fn suspects(snapshot: &Snapshot) -> Vec<Problem> {
     found.extend(of_partitions(snapshot, false));
     found.extend(snapshot.mirrors.iter().filter_map(of_mirror));
     found.extend(snapshot.connect.iter().flat_map(of_connect));
+    // A few new losses come before the groups' other problems. The rest stays for a day.
+    let warnings = snapshot.losses.warnings();
+    let is_new = |warning: &&LossWarning| {
+        warning.is_current() && matches!(warning, LossWarning::Lost { .. })
+    };
+    let (new, rest) =
+        warnings.split_at(warnings.iter().take(NEW_LOSSES_MAX).take_while(is_new).count());
+    found.extend(new.iter().map(of_retention));
     let mut groups: Vec<(i64, Problem)> = Vec::new();
     for group in &snapshot.groups {
         groups.extend(of_group(group, snapshot).map(|found| (-group.lag.unwrap_or(0), found)));
     }
     groups.sort_by_key(|(order, _)| *order);
     found.extend(groups.into_iter().map(|(_, problem)| problem));
-    // Last, since they stay for a day.
-    found.extend(snapshot.losses.warnings().iter().map(of_retention));
+    found.extend(rest.iter().map(of_retention));
     found
 }
 

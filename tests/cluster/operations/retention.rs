@@ -11,6 +11,10 @@ use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
 use ottla_protocol::messages::fetch::FetchRequest;
 use ottla_protocol::messages::fetch::request::{FetchPartition, FetchTopic};
+use ottla_protocol::messages::offset_commit::OffsetCommitRequest;
+use ottla_protocol::messages::offset_commit::request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
 use ottla_tests::brokers::Brokers;
 use ottla_tests::process::{ottla_binary, printed};
 use serde_json::{Value, json};
@@ -182,6 +186,8 @@ async fn readers_that_jump_past_deleted_records_are_reported() {
     site.commit("billing", 10).await;
     site.commit("workers --share", 400).await;
     site.until_metric("share_group_lag{group=\"workers\"", 600.0).await;
+    site.commit("fast", 10).await;
+    site.commit("fast", 1000).await;
     site.expire_all().await;
     until(ErrorCode::OffsetOutOfRange, async || site.fetch(site.leader, 10).await).await;
     site.commit("billing", 1000).await;
@@ -189,6 +195,9 @@ async fn readers_that_jump_past_deleted_records_are_reported() {
     site.run("consume orders --share workers -n 1").await;
     site.until_metric("group_lost_offsets{group=\"billing\"", 990.0).await;
     site.until_metric("group_lost_offsets{group=\"workers\"", 600.0).await;
+    site.until_lag_and_lost("fast", json!([1, 0])).await;
+    let why = String::from_utf8(site.output("why group workers --json").await.stdout).unwrap();
+    assert!(why.contains("has lost 600 unread offsets"), "{why}");
     site.brokers.stop().await;
 }
 
@@ -206,9 +215,24 @@ async fn a_member_that_misses_records_at_a_follower_is_reported() {
         ..Default::default()
     };
     let mut member = site.brokers.client(site.coordinator).await.unwrap();
-    assert_eq!(member.call(0, &join).await.unwrap().error_code, 0);
+    let joined = member.call(0, &join).await.unwrap();
     site.expire_all().await;
     until(ErrorCode::OffsetOutOfRange, async || site.fetch(site.coordinator, 700).await).await;
+    site.until_lag_and_lost("billing", json!([0, null])).await;
+    let partitions =
+        vec![OffsetCommitRequestPartition { committed_offset: 1000, ..Default::default() }];
+    let commit = OffsetCommitRequest {
+        group_id: "billing".into(),
+        member_id: joined.member_id.unwrap(),
+        generation_id_or_member_epoch: joined.member_epoch,
+        topics: vec![OffsetCommitRequestTopic {
+            name: "orders".into(),
+            partitions,
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+    assert_eq!(member.call(9, &commit).await.unwrap().topics[0].partitions[0].error_code, 0);
     site.until_metric("group_lost_offsets{group=\"billing\"", 300.0).await;
     site.brokers.stop().await;
 }

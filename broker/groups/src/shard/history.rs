@@ -1,11 +1,12 @@
-//! The recent history of a shard's groups, for `ottla why`: who joined and left and why, and how
-//! the committed offsets moved. No decision depends on it, and no record holds it, so it starts
-//! again when the shard moves to another broker.
+//! The recent history of a shard's groups, for `ottla why` and the check for losses: who joined and
+//! left and why, and how the committed offsets moved. No decision of a group depends on it, and no
+//! record holds it, so it starts again when the shard moves to another broker.
 
 use std::collections::{HashMap, VecDeque};
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use ottla_common::types::TopicPartition;
 use ottla_diagnostics::limits::{COMMIT_SERIES_MAX, GROUP_EVENTS_MAX, GROUPS_MAX, HISTORY_MS};
 use ottla_diagnostics::report::{
     ClientName, CommitReport, GroupChange, GroupEvent, GroupReport, Point,
@@ -13,6 +14,7 @@ use ottla_diagnostics::report::{
 use ottla_diagnostics::series::Series;
 use ottla_diagnostics::{age_ms, clipped};
 use ottla_protocol::messages::records::offset_commit::OffsetCommitKey;
+use ottla_retention::position::PastCommit;
 
 use super::{Group, GroupShard, GroupTurn};
 use crate::classic::{ClassicMember, State};
@@ -203,6 +205,23 @@ impl GroupShard {
             !group.events.is_empty() || !group.commits.is_empty()
         });
         self.history.series = series;
+    }
+
+    /// Some of a group's recent commits in a partition, since it last went back.
+    pub fn past_commits(
+        &self,
+        id: &str,
+        name: &TopicPartition,
+        now_ms: i64,
+    ) -> Option<Vec<PastCommit>> {
+        let series =
+            self.history.groups.get(id)?.commits.get(&*name.topic)?.get(&name.partition)?;
+        let first = self.offsets.get(id, &name.topic, name.partition)?.first;
+        let mut points = series.points(now_ms);
+        points.retain(|point| point.ago_ms <= age_ms(first.at_ms, now_ms));
+        // An offset that a lower one follows was in an aborted transaction.
+        let rising = points.chunk_by(|one, next| one.value <= next.value).next_back()?;
+        Some(rising.iter().map(|at| PastCommit { offset: at.value, ago_ms: at.ago_ms }).collect())
     }
 
     /// The history of a group, which need not exist any more. `now_ms` is wall time.

@@ -19,6 +19,8 @@ struct World {
     share_group: Option<&'static str>,
     progress: Progress,
     committed_at_ms: i64,
+    /// Offsets with their times.
+    commits: Vec<(i64, u64)>,
     count: Option<RecordCount>,
     position: Position,
     /// In another partition of the topic.
@@ -42,6 +44,7 @@ impl World {
             share_group: None,
             progress: Progress { offset: 10, finished: 0, first, members },
             committed_at_ms: 0,
+            commits: Vec::new(),
             count: None,
             position: Position::default(),
             other: Position::default(),
@@ -69,7 +72,12 @@ impl World {
             ..RecordCount::default()
         };
         let stands_since_loss = stands_since_loss([&self.position, &self.other].into_iter());
+        let is_needed = self.position.may_have_jumped(&self.progress, &log);
+        let past =
+            |&(offset, at_ms): &(i64, u64)| PastCommit { offset, ago_ms: self.now_ms - at_ms };
+        let commits: Vec<_> = self.commits.iter().filter(|_| is_needed).map(past).collect();
         self.position.observe(&Observation {
+            commits: &commits,
             stands_since_loss,
             share_group: self.share_group,
             progress: self.progress,
@@ -86,6 +94,7 @@ impl World {
     }
 
     fn miss(&mut self, offset: i64) {
+        self.now_ms += 100;
         self.history.note_miss(Miss::of_fetch(offset, self.start), self.now_ms);
     }
 
@@ -94,7 +103,9 @@ impl World {
         let at_ms = i64::try_from(self.now_ms).unwrap();
         if offset < self.progress.offset {
             self.progress.first = FirstCommit { offset, at_ms, is_loaded: false };
+            self.commits.clear();
         }
+        self.commits.push((offset, self.now_ms));
         (self.progress.offset, self.committed_at_ms) = (offset, at_ms);
     }
 
@@ -180,7 +191,7 @@ fn slow_members_are_at_risk_until_they_are_past_the_old_records() {
 #[test]
 fn trims_and_topics_that_the_group_has_left_are_counted_and_not_reported() {
     let mut world = World::observed(Members::None);
-    world.history.note_trim(100);
+    world.history.note_trim(0..100);
     world.delete_before(100);
     assert_eq!(world.round(), NewLoss { trimmed: 90, ..NOTHING });
     world.delete_before(300);
@@ -310,6 +321,44 @@ fn what_a_group_has_read_while_its_leader_gave_no_answer_is_no_loss() {
     world.commit(900);
     (world.start, world.history) = (500, StartHistory::default());
     assert_eq!((world.round(), world.position.loss()), (NOTHING, Loss::default()));
+}
+
+#[test]
+fn a_group_is_not_charged_with_the_miss_of_another_reader() {
+    let mut fast = World::observed(Members::Subscribed);
+    fast.commit(1000);
+    fast.delete_before(400);
+    fast.miss(10);
+    assert_eq!(fast.round(), NOTHING);
+
+    let mut prefetching = World::observed(Members::Subscribed);
+    prefetching.delete_before(400);
+    prefetching.miss(50);
+    assert_eq!((prefetching.round(), prefetching.position.is_undecided()), (NOTHING, true));
+    prefetching.commit(200);
+    prefetching.commit(500);
+    assert_eq!((prefetching.round(), prefetching.position.is_undecided()), (NOTHING, false));
+}
+
+#[test]
+fn a_consumer_without_membership_gets_time_to_commit_once_it_is_seen_to_advance() {
+    let mut world = World::observed(Members::None);
+    world.commit(20);
+    world.round();
+    world.commit(30);
+    world.delete_before(400);
+    assert_eq!(world.round(), NOTHING);
+    world.now_ms += COMMIT_DELAY_MS;
+    assert_eq!(world.round(), reported(370));
+}
+
+#[test]
+fn a_trim_does_not_hide_what_retention_has_deleted_before_it() {
+    let mut world = World::observed(Members::None);
+    world.delete_before(300);
+    world.history.note_trim(300..320);
+    world.delete_before(320);
+    assert_eq!(world.round(), NewLoss { trimmed: 20, ..reported(290) });
 }
 
 #[test]

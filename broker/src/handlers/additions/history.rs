@@ -94,7 +94,7 @@ fn report(context: &Context, query: &HistoryQuery) -> HistoryReport {
         asker: asker.name.clone(),
         is_privileged: asker.is_privileged,
         replicas: asker.replicas(),
-        losses: query.losses.then(|| asker.losses()),
+        losses: (query.losses || query.group.is_some()).then(|| asker.losses()),
         ..HistoryReport::default()
     };
     if query.replicas_only {
@@ -166,7 +166,8 @@ impl Asker<'_> {
     fn losses(&self) -> LossReport {
         let mut losses = self.context.parts.lag.report().losses();
         losses.groups.retain(|loss| {
-            self.may_describe(Resource::Group(&loss.group))
+            (self.query.losses || self.query.group.as_ref() == Some(&loss.group))
+                && self.may_describe(Resource::Group(&loss.group))
                 && self.may_describe(Resource::Topic(&loss.topic))
         });
         losses

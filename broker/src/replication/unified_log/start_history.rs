@@ -22,7 +22,8 @@ impl UnifiedLog {
     /// The records before `offset` are about to be deleted on request.
     pub(crate) fn note_trim(&self, offset: i64) {
         if offset <= self.local().offsets().high_watermark {
-            self.start_history.lock().note_trim(offset);
+            let start = self.log_start_offset();
+            self.start_history.lock().note_trim(start..offset);
         }
     }
 

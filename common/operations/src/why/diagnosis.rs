@@ -114,7 +114,11 @@ fn problems(evidence: &Evidence) -> Vec<Finding> {
             found = progress::symptoms(evidence);
         }
     }
-    found.extend(position::at_risk(evidence).into_iter().chain(of_servers));
+    found.extend(position::at_risk(evidence));
+    if found.iter().all(|finding| finding.cause != Some(Cause::PositionLost)) {
+        found.extend(position::reported(evidence));
+    }
+    found.extend(of_servers);
     let warnings = [
         bucket::failing,
         disks::filling,

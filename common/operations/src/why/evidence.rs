@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use ottla_common::mirror::status::LinkStatus;
 use ottla_common::types::TopicPartition;
+use ottla_diagnostics::losses::LossReport;
 use ottla_diagnostics::report::{
     ClientName, ClusterEvent, CoordinatorReport, DirReport, FlowReport, GroupReport, HistoryReport,
     IncidentReport, Point, ReplicaReport,
@@ -64,6 +65,8 @@ pub(super) struct GroupEvidence {
     pub is_rebalancing: bool,
     /// Without the commits, which the partitions have.
     pub history: GroupReport,
+    /// As its coordinator last found them.
+    pub losses: LossReport,
     /// Of a share group.
     pub queue: Option<QueueEvidence>,
     /// Of a streams group in the state NotReady.

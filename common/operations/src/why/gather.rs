@@ -315,6 +315,7 @@ impl Gathering<'_> {
                 (partition.commits, partition.pending_ms) = (commit.offsets, commit.pending_ms);
             }
             self.evidence.group.history = group;
+            self.evidence.group.losses = report.losses.take().unwrap_or_default();
         }
         // An earlier question may have been denied a look at records or configs.
         let is_own_look = |incident: &IncidentReport| {

@@ -81,7 +81,10 @@ pub(crate) async fn run(context: &Context, command: ConfigsCommand) -> anyhow::R
             context.output.done(format_args!("Set {} of {name}", count_of(set, "config")))?;
             if sets_limit && kind == ResourceKind::Topic {
                 print_size_limit(&admin, &[&name], new_limit).await;
-            } else if sets_limit && let Ok(topics) = admin.list_topics().await {
+            } else if sets_limit
+                && name == "default"
+                && let Ok(topics) = admin.list_topics().await
+            {
                 let names: Vec<&str> = topics.iter().map(|topic| &*topic.name).collect();
                 print_size_limit(&admin, &names, None).await;
             }

@@ -287,14 +287,17 @@ async fn print_lag(output: Output, admin: &Admin, arguments: &LagArguments) -> a
                 name.partition.into(),
                 (*committed).into(),
                 lag_cell(output, &lags, name),
-                losses.of(&group, name, lags.gap(name)).into(),
+                match losses.of(&group, name, lags.gap(name)) {
+                    None if !output.json && lags.gap(name) > Some(1) => "unknown".into(),
+                    lost => lost.into(),
+                },
             ]);
         }
     }
     if losses.is_partial() && rows.iter().any(|[.., lost]| lost.is_null()) {
         eprintln!("Warning: {}", HealthProblem::LossesUnknown);
     }
-    if output.json || rows.iter().any(|[.., lost]| lost.as_i64() > Some(0)) {
+    if output.json || rows.iter().any(|[.., lost]| lost.is_string() || lost.as_i64() > Some(0)) {
         return output.rows(["group", "topic", "partition", "offset", "lag", "lost"], rows);
     }
     let rows = rows.into_iter().map(|[shown @ .., _]| shown);

@@ -1,6 +1,7 @@
 //! Groups that have lost their position in a log, or are about to.
 
 use ottla_diagnostics::limits::HISTORY_MS;
+use ottla_diagnostics::losses::LossWarning;
 use ottla_diagnostics::report::{GroupChange, IncidentKind};
 
 use super::{FACTS_MAX, RECURRING_MS};
@@ -36,8 +37,11 @@ fn outside(evidence: &Evidence) -> Option<Finding> {
     let sentence = match deleted(first) {
         Some(_) => {
             let gone = count(outside.iter().filter_map(|it| deleted(it)).sum::<i64>(), "offset");
+            let mut losses = evidence.group.losses.groups.iter();
+            let is_undecided = losses.any(|loss| !loss.undecided.is_empty());
+            let were = if is_undecided { "may have been" } else { "were" };
             format!(
-                "Records of {} were deleted before {subject} read them ({gone}).",
+                "Records of {} {were} deleted before {subject} read them ({gone}).",
                 names(&outside)
             )
         }
@@ -137,4 +141,12 @@ pub(super) fn at_risk(evidence: &Evidence) -> Option<Finding> {
                 .advise(next_step, command("configs describe topic {} --all", &[&partition.topic])),
         )
     })
+}
+
+/// A recent loss or a risk that the group's coordinator has found.
+pub(super) fn reported(evidence: &Evidence) -> Option<Finding> {
+    let warning = evidence.group.losses.warnings().into_iter().find(LossWarning::is_current)?;
+    let next_step = "Add consumers, or raise the topic's retention if the disks have room.";
+    let finding = Finding::of(Cause::PositionLost, capital(&format!("{warning}.")));
+    Some(finding.advise(next_step, command("lag {}", &[evidence.group_name()?])))
 }
