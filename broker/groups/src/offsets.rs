@@ -95,10 +95,16 @@ pub(crate) struct GroupOffsets {
 
 /// A partition whose offset a group commits.
 #[derive(Clone, Copy, Debug)]
-struct OffsetKey<'a> {
-    group: &'a str,
-    topic: &'a str,
-    partition: i32,
+pub(crate) struct OffsetKey<'a> {
+    pub group: &'a str,
+    pub topic: &'a str,
+    pub partition: i32,
+}
+
+impl<'a> OffsetKey<'a> {
+    pub(crate) fn of(key: &'a OffsetCommitKey) -> Self {
+        Self { group: &key.group, topic: &key.topic, partition: key.partition }
+    }
 }
 
 impl GroupOffsets {
@@ -109,7 +115,7 @@ impl GroupOffsets {
         value: Option<&OffsetCommitValue>,
         position: LogPosition,
     ) {
-        let at = OffsetKey { group: &key.group, topic: &key.topic, partition: key.partition };
+        let at = OffsetKey::of(key);
         let Some(value) = value else { return self.delete(at) };
         let offset = CommittedOffset::new(value, position.offset);
         let Some(producer) = position.transaction else {
@@ -152,8 +158,13 @@ impl GroupOffsets {
         }
     }
 
-    /// Applies the commit or abort of a transaction.
-    pub(crate) fn end_transaction(&mut self, producer: Producer, is_committed: bool) {
+    /// Applies the commit or abort of a transaction. `note` gets each offset that takes effect.
+    pub(crate) fn end_transaction(
+        &mut self,
+        producer: Producer,
+        is_committed: bool,
+        mut note: impl FnMut(OffsetKey<'_>, &CommittedOffset),
+    ) {
         for (group, topics) in self.pending.remove(&producer.id).unwrap_or_default() {
             for (topic, partitions) in topics {
                 for (partition, offset) in partitions {
@@ -166,6 +177,7 @@ impl GroupOffsets {
                     // The later record in the log wins, whichever transaction ends first.
                     let known_at = find(&self.committed, at).map(|known| known.record_offset);
                     if is_committed && known_at < Some(offset.record_offset) {
+                        note(at, &offset);
                         self.commit(at, offset);
                     }
                 }
@@ -313,7 +325,7 @@ mod tests {
         offsets.replay(&key(0), Some(&value(7)), position(1, Some(9)));
         assert_eq!(offset(&offsets, 0), Some(5));
         assert!(offsets.is_pending("g", "t", 0) && offsets.has_open_transaction("g"));
-        offsets.end_transaction(Producer { id: 9, epoch: 0 }, true);
+        offsets.end_transaction(Producer { id: 9, epoch: 0 }, true, |_, _| {});
         assert_eq!(offset(&offsets, 0), Some(7));
         assert!(!offsets.has_open_transaction("g"));
     }
@@ -323,10 +335,10 @@ mod tests {
         let mut offsets = GroupOffsets::default();
         offsets.replay(&key(0), Some(&value(7)), position(1, Some(9)));
         offsets.replay(&key(0), Some(&value(8)), position(2, None));
-        offsets.end_transaction(Producer { id: 9, epoch: 0 }, true);
+        offsets.end_transaction(Producer { id: 9, epoch: 0 }, true, |_, _| {});
         assert_eq!(offset(&offsets, 0), Some(8));
         offsets.replay(&key(0), Some(&value(9)), position(3, Some(9)));
-        offsets.end_transaction(Producer { id: 9, epoch: 0 }, false);
+        offsets.end_transaction(Producer { id: 9, epoch: 0 }, false, |_, _| {});
         assert_eq!(offset(&offsets, 0), Some(8));
     }
 
@@ -334,7 +346,7 @@ mod tests {
     fn the_marker_may_have_a_later_epoch_than_the_offsets() {
         let mut offsets = GroupOffsets::default();
         offsets.replay(&key(0), Some(&value(7)), position(0, Some(9)));
-        offsets.end_transaction(Producer { id: 9, epoch: 1 }, true);
+        offsets.end_transaction(Producer { id: 9, epoch: 1 }, true, |_, _| {});
         assert_eq!(offset(&offsets, 0), Some(7));
     }
 
@@ -344,10 +356,10 @@ mod tests {
         offsets.replay(&key(0), Some(&value(7)), position(0, Some(8)));
         offsets.replay(&key(0), Some(&value(8)), position(1, Some(9)));
         assert_eq!(offsets.get_all("g", "t", 0).len(), 2);
-        offsets.end_transaction(Producer { id: 9, epoch: 0 }, true);
+        offsets.end_transaction(Producer { id: 9, epoch: 0 }, true, |_, _| {});
         assert!(offsets.is_pending("g", "t", 0), "producer 8 has not finished");
         // The record of the first transaction is the older one, although it ends later.
-        offsets.end_transaction(Producer { id: 8, epoch: 0 }, true);
+        offsets.end_transaction(Producer { id: 8, epoch: 0 }, true, |_, _| {});
         assert_eq!(offset(&offsets, 0), Some(8));
         assert!(!offsets.is_pending("g", "t", 0) && !offsets.has_open_transaction("g"));
     }
@@ -357,7 +369,7 @@ mod tests {
         let mut offsets = GroupOffsets::default();
         offsets.replay(&key(0), Some(&value(7)), position(0, Some(9)));
         offsets.replay(&key(0), Some(&value(5)), position(1, Some(9)));
-        offsets.end_transaction(Producer { id: 9, epoch: 0 }, true);
+        offsets.end_transaction(Producer { id: 9, epoch: 0 }, true, |_, _| {});
         assert_eq!(offset(&offsets, 0), Some(5));
     }
 
@@ -369,7 +381,7 @@ mod tests {
         offsets.replay(&key(1), Some(&value(8)), position(2, Some(9)));
         offsets.replay(&key(0), None, position(3, None));
         assert!(!offsets.is_pending("g", "t", 0) && offsets.is_pending("g", "t", 1));
-        offsets.end_transaction(Producer { id: 9, epoch: 0 }, true);
+        offsets.end_transaction(Producer { id: 9, epoch: 0 }, true, |_, _| {});
         assert_eq!((offset(&offsets, 0), offset(&offsets, 1)), (None, Some(8)));
     }
 

@@ -43,7 +43,7 @@ use super::classic::{
 };
 use super::consumer::{ConsumerGroupSettings, ConsumerTimer};
 use super::decision::GroupResponse;
-use super::offsets::GroupOffsets;
+use super::offsets::{GroupOffsets, OffsetKey};
 use super::records::GroupRecord;
 use super::settings::GroupSettings;
 use crate::membership::timers::MemberTimer;
@@ -327,8 +327,15 @@ impl StateMachine for GroupShard {
                 if value.is_some() {
                     self.ensure_group(&key.group, position.timestamp_ms);
                 }
-                if let Some(value) = value.as_ref().filter(|_| self.is_loaded) {
-                    self.history.note_commit(&key, value.offset, position.timestamp_ms);
+                if let Some(value) = &value
+                    && self.is_loaded
+                    && position.transaction.is_none()
+                {
+                    self.history.note_commit(
+                        OffsetKey::of(&key),
+                        value.offset,
+                        position.timestamp_ms,
+                    );
                 }
                 self.offsets.replay(&key, value.as_ref(), position);
             }
@@ -348,7 +355,11 @@ impl StateMachine for GroupShard {
     }
 
     fn replay_end_of_transaction(&mut self, producer: Producer, is_committed: bool) {
-        self.offsets.end_transaction(producer, is_committed);
+        self.offsets.end_transaction(producer, is_committed, |key, committed| {
+            if self.is_loaded {
+                self.history.note_commit(key, committed.offset, committed.committed_at_ms);
+            }
+        });
     }
 
     fn loaded(&mut self, turn: &mut GroupTurn) {

@@ -12,7 +12,7 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
-use crate::limits::{COMMIT_DELAY_MS, LOSS_MEMORY_MS, ROUNDING_MS};
+use crate::limits::{COMMIT_DELAY_MS, EVENTS_MAX, LOSS_MEMORY_MS, ROUNDING_MS};
 use crate::start_history::{LogReport, Miss};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -96,7 +96,9 @@ impl Observation<'_> {
     /// lies among them, or came before the miss.
     fn has_read_past(&self, miss: &Miss) -> bool {
         let mut later = self.commits.iter().filter(|commit| commit.offset > miss.offset);
-        later.any(|commit| commit.offset < miss.start || commit.ago_ms > miss.ago_ms + ROUNDING_MS)
+        later.any(|commit| {
+            commit.offset < miss.start || commit.ago_ms > miss.ago_ms.saturating_add(ROUNDING_MS)
+        })
     }
 }
 
@@ -153,6 +155,9 @@ pub struct Position {
     unreported: i64,
     reported_at_ms: Option<u64>,
     risk: Option<Risk>,
+    /// A consumer may work through its buffer for minutes after its miss, and the leader may change
+    /// before its commit shows the jump.
+    misses_ahead: Vec<Miss>,
 }
 
 impl Position {
@@ -200,7 +205,7 @@ impl Position {
     pub fn may_have_jumped(&self, progress: &Progress, log: &LogReport) -> bool {
         let previous = self.previous.filter(|previous| !is_rewound(previous, progress));
         let from = previous.map_or(progress.first.offset, |previous| previous.offset);
-        log.misses.iter().any(|miss| spans(from..progress.offset, miss))
+        log.misses.iter().chain(&self.misses_ahead).any(|miss| spans(from..progress.offset, miss))
     }
 
     pub fn observe(&mut self, seen: &Observation<'_>) -> NewLoss {
@@ -316,12 +321,7 @@ impl Position {
             progress.members == Members::Subscribed && previous.members != progress.members;
         let has_returned =
             has_joined || (is_active && seen.misses().any(|miss| miss.offset == came_from));
-        for miss in seen.misses() {
-            let has_jumped = spans(self.settled.min(came_from)..progress.offset, miss);
-            if miss.group.is_some() || (has_jumped && !seen.has_read_past(miss)) {
-                self.lose(miss.offset..miss.start, miss.count, seen);
-            }
-        }
+        self.observe_misses(seen, came_from);
         self.skip_marker(progress.offset, log);
         if !is_reading {
             // Only the leader knows which offsets a share group has finished.
@@ -329,6 +329,7 @@ impl Position {
             self.lose(progress.offset..log.start, unfinished, seen);
         }
         self.settled = self.settled.max(progress.offset);
+        self.misses_ahead.retain(|miss| miss.start > self.settled);
 
         let expired = self.loss.expired - before.expired;
         let trimmed = if before.trimmed == 0 { self.loss.trimmed } else { 0 };
@@ -343,6 +344,22 @@ impl Position {
             self.unreported = 0;
         }
         NewLoss { expired, reported, trimmed }
+    }
+
+    fn observe_misses(&mut self, seen: &Observation<'_>, came_from: i64) {
+        let (offset, mut misses) = (seen.progress.offset, std::mem::take(&mut self.misses_ahead));
+        misses.extend(seen.misses().filter(|miss| miss.start > self.settled).cloned());
+        misses.sort_by_key(|miss| (miss.offset, miss.start));
+        misses.dedup_by_key(|miss| (miss.offset, miss.start));
+        for miss in misses {
+            let has_jumped = spans(self.settled.min(came_from)..offset, &miss);
+            if miss.group.is_some() || (has_jumped && !seen.has_read_past(&miss)) {
+                self.lose(miss.offset..miss.start, miss.count, seen);
+            } else if miss.offset >= offset && self.misses_ahead.len() < EVENTS_MAX {
+                // Every commit that passes it will be later.
+                self.misses_ahead.push(Miss { ago_ms: u64::MAX, ..miss });
+            }
+        }
     }
 
     /// Counts up to `count_max` of these offsets as lost, unless they are settled.

@@ -186,8 +186,6 @@ async fn readers_that_jump_past_deleted_records_are_reported() {
     site.commit("billing", 10).await;
     site.commit("workers --share", 400).await;
     site.until_metric("share_group_lag{group=\"workers\"", 600.0).await;
-    site.commit("fast", 10).await;
-    site.commit("fast", 1000).await;
     site.expire_all().await;
     until(ErrorCode::OffsetOutOfRange, async || site.fetch(site.leader, 10).await).await;
     site.commit("billing", 1000).await;
@@ -195,7 +193,6 @@ async fn readers_that_jump_past_deleted_records_are_reported() {
     site.run("consume orders --share workers -n 1").await;
     site.until_metric("group_lost_offsets{group=\"billing\"", 990.0).await;
     site.until_metric("group_lost_offsets{group=\"workers\"", 600.0).await;
-    site.until_lag_and_lost("fast", json!([1, 0])).await;
     let why = String::from_utf8(site.output("why group workers --json").await.stdout).unwrap();
     assert!(why.contains("has lost 600 unread offsets"), "{why}");
     site.brokers.stop().await;

@@ -13,13 +13,13 @@ use ottla_diagnostics::report::{
 };
 use ottla_diagnostics::series::Series;
 use ottla_diagnostics::{age_ms, clipped};
-use ottla_protocol::messages::records::offset_commit::OffsetCommitKey;
 use ottla_retention::position::PastCommit;
 
 use super::{Group, GroupShard, GroupTurn};
 use crate::classic::{ClassicMember, State};
 use crate::membership::progress::is_leaving;
 use crate::membership::roster::{GroupMember, Roster};
+use crate::offsets::OffsetKey;
 
 /// How many awaited members a report names.
 const AWAITED_MAX: usize = 5;
@@ -107,15 +107,15 @@ impl ShardHistory {
         self.note(group_id, change, NotedMember::default(), None, at_ms);
     }
 
-    pub(super) fn note_commit(&mut self, key: &OffsetCommitKey, offset: i64, at_ms: i64) {
-        let Some(group) = history_of(&mut self.groups, &key.group) else { return };
-        let topic = group.commits.get_mut(key.topic.as_str());
+    pub(super) fn note_commit(&mut self, key: OffsetKey<'_>, offset: i64, at_ms: i64) {
+        let Some(group) = history_of(&mut self.groups, key.group) else { return };
+        let topic = group.commits.get_mut(key.topic);
         if let Some(series) = topic.and_then(|topic| topic.get_mut(&key.partition)) {
             return series.note(at_ms, offset);
         }
         if self.series < COMMIT_SERIES_MAX {
             self.series += 1;
-            let topic = group.commits.entry(key.topic.as_str().into()).or_default();
+            let topic = group.commits.entry(key.topic.into()).or_default();
             topic.entry(key.partition).or_default().note(at_ms, offset);
         }
     }
@@ -219,9 +219,7 @@ impl GroupShard {
         let first = self.offsets.get(id, &name.topic, name.partition)?.first;
         let mut points = series.points(now_ms);
         points.retain(|point| point.ago_ms <= age_ms(first.at_ms, now_ms));
-        // An offset that a lower one follows was in an aborted transaction.
-        let rising = points.chunk_by(|one, next| one.value <= next.value).next_back()?;
-        Some(rising.iter().map(|at| PastCommit { offset: at.value, ago_ms: at.ago_ms }).collect())
+        Some(points.iter().map(|at| PastCommit { offset: at.value, ago_ms: at.ago_ms }).collect())
     }
 
     /// The history of a group, which need not exist any more. `now_ms` is wall time.
@@ -241,7 +239,7 @@ impl GroupShard {
             let committed = self.offsets.get(id, &topic, partition);
             let all = self.offsets.get_all(id, &topic, partition);
             let pending = all.iter().skip(usize::from(committed.is_some()));
-            // The series also has offsets of transactions that are open, or were aborted.
+            // The series outlives an offset that is deleted.
             let current = committed.map(|committed| committed.offset);
             while offsets.last().is_some_and(|point| Some(point.value) != current) {
                 offsets.pop();

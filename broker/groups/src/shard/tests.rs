@@ -3,7 +3,7 @@
 
 use ottla_common::cluster_tree::TopicAssignment;
 use ottla_common::coordination::protocol::{Change, ChangeKind, Stat};
-use ottla_common::types::{Uuid, Zxid};
+use ottla_common::types::{TopicPartition, Uuid, Zxid};
 use ottla_metadata::image::{MetadataImage, PartitionImage, TopicImage};
 use ottla_protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
 use ottla_protocol::messages::join_group::JoinGroupRequest;
@@ -414,4 +414,19 @@ fn committed_offsets_are_listed_once() {
     world.commit_in_transaction(NOBODY, "t", 7);
     let listed = world.shard.committed_offsets(&world.image);
     assert_eq!(listed.iter().map(|(_, _, offset)| *offset).collect::<Vec<_>>(), [5]);
+}
+
+#[test]
+fn past_commits_lack_aborted_offsets_and_those_before_a_reset() {
+    let mut world = World::new();
+    for (offset, is_committed) in [(50, true), (10, true), (11, false), (300, true)] {
+        world.now_ms += 2_000;
+        world.commit_in_transaction(NOBODY, "t", offset);
+        world.end_transaction(is_committed);
+    }
+    let past = world.shard.past_commits("g", &TopicPartition::new("t", 0), world.now_ms).unwrap();
+    assert_eq!(
+        Vec::from_iter(past.iter().map(|at| (at.offset, at.ago_ms))),
+        [(10, 4_000), (300, 0)]
+    );
 }

@@ -362,6 +362,19 @@ fn a_trim_does_not_hide_what_retention_has_deleted_before_it() {
 }
 
 #[test]
+fn a_miss_outlives_its_leader_while_the_consumer_empties_its_buffer() {
+    let mut world = World::observed(Members::Subscribed);
+    world.delete_before(700);
+    world.miss(200);
+    assert_eq!(world.round(), NOTHING);
+    world.history = StartHistory::default();
+    world.commit(200);
+    assert_eq!(world.round(), NOTHING);
+    world.commit(710);
+    assert_eq!((world.round(), world.round()), (reported(500), NOTHING));
+}
+
+#[test]
 fn each_offset_that_a_consumer_misses_is_counted_once() {
     for seed in 0..500 {
         let mut random = fastrand::Rng::with_seed(seed);
