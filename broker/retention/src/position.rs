@@ -347,8 +347,11 @@ impl Position {
     }
 
     fn observe_misses(&mut self, seen: &Observation<'_>, came_from: i64) {
-        let (offset, mut misses) = (seen.progress.offset, std::mem::take(&mut self.misses_ahead));
-        misses.extend(seen.misses().filter(|miss| miss.start > self.settled).cloned());
+        let offset = seen.progress.offset;
+        // The leader's come first, since they have their ages. A new leader may have more records.
+        let mut misses: Vec<Miss> =
+            seen.misses().filter(|miss| miss.start > self.settled).cloned().collect();
+        misses.extend(self.misses_ahead.drain(..).filter(|miss| miss.start <= seen.log.start));
         misses.sort_by_key(|miss| (miss.offset, miss.start));
         misses.dedup_by_key(|miss| (miss.offset, miss.start));
         for miss in misses {
@@ -356,7 +359,7 @@ impl Position {
             if miss.group.is_some() || (has_jumped && !seen.has_read_past(&miss)) {
                 self.lose(miss.offset..miss.start, miss.count, seen);
             } else if miss.offset >= offset && self.misses_ahead.len() < EVENTS_MAX {
-                // Every commit that passes it will be later.
+                // If the leader forgets it, it counts as older than any commit.
                 self.misses_ahead.push(Miss { ago_ms: u64::MAX, ..miss });
             }
         }
