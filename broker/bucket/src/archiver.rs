@@ -589,7 +589,7 @@ fn follow_log(
     }
     if continues && round.is_due && policy.may_delete {
         let local_bytes = log.bytes_from(next.end_offset);
-        let mut start = rules::retained_from(next, local_bytes, policy, round.wall_ms);
+        let mut start = rules::retained_from(next, local_bytes, policy.retention, round.wall_ms);
         if start >= next.end_offset {
             start = start.max(log.retained_from().min(state.stable_end));
         }

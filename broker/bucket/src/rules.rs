@@ -2,6 +2,8 @@
 //! disagree, what is uploaded, and what may go. Pure.
 
 use ottla_common::cluster_tree::RemoteLog;
+pub use ottla_retention::choice::RetentionLimits;
+use ottla_retention::choice::{self, LogBounds, Span};
 
 use crate::format::manifest::{Manifest, epoch_at};
 use crate::format::piece::EpochStart;
@@ -33,16 +35,14 @@ pub struct LocalLog {
 }
 
 /// What the configs ask of a partition.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct Policy {
     pub is_tiered: bool,
     pub uploads: bool,
     pub deletes_on_disable: bool,
     /// False while the configs are in doubt, or an adoption is on hold.
     pub may_delete: bool,
-    /// `None` for no limit, and while the clock is not trusted.
-    pub retention_ms: Option<i64>,
-    pub retention_bytes: Option<u64>,
+    pub retention: RetentionLimits,
     pub object_bytes: u64,
     pub object_ms: u64,
     pub delete_delay_ms: u64,
@@ -120,18 +120,21 @@ pub fn evictable_until(manifest: &Manifest, log: &LocalLog, epochs: &[EpochStart
 
 /// Where the log starts after retention has removed whole extents. `local_bytes` are those behind
 /// the manifest's end, so that a record in both tiers counts once.
-pub fn retained_from(manifest: &Manifest, local_bytes: u64, policy: &Policy, now_ms: i64) -> i64 {
-    let (mut start, mut bytes_left) = (manifest.start_offset, manifest.bytes() + local_bytes);
-    for extent in &manifest.extents {
-        bytes_left -= extent.bytes;
-        let age_ms = now_ms.saturating_sub(extent.max_timestamp);
-        let is_old = policy.retention_ms.is_some_and(|max| age_ms > max);
-        if !is_old && policy.retention_bytes.is_none_or(|max| bytes_left < max) {
-            break;
-        }
-        start = start.max(extent.end_offset);
-    }
-    start
+pub fn retained_from(
+    manifest: &Manifest,
+    local_bytes: u64,
+    limits: RetentionLimits,
+    now_ms: i64,
+) -> i64 {
+    let (start, bytes) = (manifest.start_offset, manifest.bytes() + local_bytes);
+    let spans = manifest.extents.iter().map(|extent| Span {
+        end_offset: extent.end_offset,
+        bytes: extent.bytes,
+        age_ms: now_ms.saturating_sub(extent.max_timestamp),
+    });
+    // The bucket has only committed records.
+    let log = LogBounds { start, high_watermark: i64::MAX, bytes };
+    choice::deletable(spans, log, limits).map(|(span, _)| span.end_offset).fold(start, i64::max)
 }
 
 /// Whether a backup may have records that compaction has removed from the log.

@@ -22,6 +22,7 @@ use ottla_common::clock::wall_time_ms;
 use ottla_common::cluster_tree::RemoteLog;
 use ottla_common::types::{TopicId, TopicPartition};
 use ottla_metadata::config::topic::TieringConfig;
+use ottla_retention::choice::RetentionLimits;
 use ottla_retention::start_history::StartHistory;
 use ottla_storage::dir::log_dirs::LogDir;
 use ottla_storage::error::StorageError;
@@ -161,6 +162,11 @@ impl UnifiedLog {
 
     pub fn config(&self) -> Arc<LogConfig> {
         self.local().config()
+    }
+
+    /// The limits that a leader would apply now, to both tiers together.
+    pub(crate) fn retention_limits(&self) -> RetentionLimits {
+        self.local().retention_limits(self.logs.clock().is_trusted())
     }
 
     /// The offset of the next record.

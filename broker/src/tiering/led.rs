@@ -6,7 +6,7 @@ use ottla_bucket::archiver::LedLog;
 use ottla_bucket::error::BucketError;
 use ottla_bucket::format::manifest::Manifest;
 use ottla_bucket::format::piece::{Chunk, EpochStart};
-use ottla_bucket::rules::{self, LocalLog, Policy};
+use ottla_bucket::rules::{self, LocalLog};
 use ottla_bucket::store::Call;
 use ottla_common::cluster_tree::RemoteLog;
 use ottla_common::tasks;
@@ -31,9 +31,7 @@ impl Led<'_> {
     /// The offset before which retention will soon delete the manifest's records.
     pub(super) fn at_risk_before(&self, manifest: &Manifest, now_ms: i64) -> i64 {
         let limits = self.retention.percent(RISK_PERCENT);
-        let (retention_ms, retention_bytes) = (limits.max_age_ms, limits.max_bytes);
-        let policy = Policy { retention_ms, retention_bytes, ..Policy::default() };
-        rules::retained_from(manifest, self.bytes_from(manifest.end_offset), &policy, now_ms)
+        rules::retained_from(manifest, self.bytes_from(manifest.end_offset), limits, now_ms)
     }
 
     /// Only an unclean election cuts committed records from a follower's log.

@@ -13,7 +13,6 @@ use ottla_common::clock::{monotonic_ms, wall_time_ms};
 use ottla_common::shutdown::Shutdown;
 use ottla_common::types::{TopicPartition, Uuid};
 use ottla_common::{panics, tasks};
-use ottla_storage::log::tier::RetentionLimits;
 use tokio::sync::{Mutex, Semaphore};
 use tracing::warn;
 
@@ -267,8 +266,7 @@ impl Job {
     ) -> Result<bool, BucketError> {
         let (partition, ownership) =
             (&self.partition, service.ownership().ok_or(BucketError::Outdated)?);
-        let (config, tiering) = (partition.log().config(), partition.log().tiering());
-        let retention = RetentionLimits::of(&config, service.replicas.logs().clock().is_trusted());
+        let (retention, tiering) = (partition.log().retention_limits(), partition.log().tiering());
         let led = Led {
             partition,
             leader_epoch,
@@ -281,8 +279,7 @@ impl Job {
             uploads: service.uploads(partition),
             deletes_on_disable: tiering.deletes_on_disable && !tiering.downloads_on_disable,
             may_delete: service.may_delete(partition),
-            retention_ms: retention.max_age_ms,
-            retention_bytes: retention.max_bytes,
+            retention,
             object_bytes: service.config.object_bytes,
             object_ms: service.config.object_ms,
             delete_delay_ms: service.config.delete_delay_ms,

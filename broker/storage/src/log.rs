@@ -31,6 +31,7 @@ pub(crate) mod leader_epoch_cache;
 pub(crate) mod losses;
 pub mod producers;
 pub mod reader;
+mod retention;
 pub(crate) mod segments;
 pub(crate) mod sync;
 pub(crate) mod temporary_files;
@@ -73,7 +74,7 @@ use segments::SegmentList;
 pub use sync::FlushListener;
 use sync::LogSync;
 pub use writer::{AppendInfo, LeaderAppend};
-use writer::{LogWriter, RetentionLimits, follower_batches};
+use writer::{LogWriter, follower_batches};
 use written_start::WrittenStart;
 
 /// What recovery found in a log's folder.
@@ -567,30 +568,6 @@ impl Log {
         self.written_start.get(self.local_start_offset(), self.dir().checkpoints())
     }
 
-    /// Whether this replica follows a leader, which then decides what retention deletes.
-    pub fn set_follower(&self, is_follower: bool) {
-        self.is_follower.store(is_follower, Ordering::Release);
-    }
-
-    /// Applies retention.ms, retention.bytes and the log start offset. Returns how many segments
-    /// were deleted; none while the log is being compacted.
-    pub fn delete_old_segments(&self, now_ms: i64) -> Result<usize, StorageError> {
-        self.delete_segments(now_ms, true)
-    }
-
-    /// [`Log::delete_old_segments`] without retention.ms, for as long as the clock is not trusted.
-    pub(crate) fn delete_excess_segments(&self, now_ms: i64) -> Result<usize, StorageError> {
-        self.delete_segments(now_ms, false)
-    }
-
-    /// Where retention would leave the log's start with these limits. Never waits for an append, so
-    /// the result is no basis for a deletion.
-    pub fn estimate_start_within(&self, limits: RetentionLimits, now_ms: i64) -> i64 {
-        let (offsets, segments) = (self.offsets(), self.segments.load_full());
-        let kept = segments.get(writer::deletable(&segments, &offsets, limits, now_ms).len());
-        kept.map_or(offsets.end, |segment| segment.base_offset()).max(offsets.start)
-    }
-
     /// Closes the active segment of a compacted log when its time is over, so that a partition
     /// without writes is compacted too. Returns whether it did.
     pub(crate) fn roll_if_overdue(&self, now_ms: i64) -> Result<bool, StorageError> {
@@ -604,20 +581,6 @@ impl Log {
             return Ok(false);
         }
         writer.roll(&config, self.log_end_offset(), now_ms).map(|_| true)
-    }
-
-    fn delete_segments(&self, now_ms: i64, by_age: bool) -> Result<usize, StorageError> {
-        let mut writer = self.writer()?;
-        if self.cleaning.is_in_progress() {
-            return Ok(0);
-        }
-        let config = self.config();
-        let limits = if self.is_follower.load(Ordering::Acquire) {
-            RetentionLimits::default()
-        } else {
-            RetentionLimits::of(&config, by_age)
-        };
-        writer.delete_old_segments(limits, &config, now_ms)
     }
 
     /// Sets [`LogOffsets::cleaned_elsewhere`]; `i64::MAX` if there is no other replica.

@@ -11,7 +11,7 @@ use ottla_bucket::format::tail::{TailBuilder, TailEntry};
 use ottla_bucket::names::PartitionKey;
 use ottla_bucket::reader::load_manifest;
 use ottla_bucket::recovery::salvage::Elected;
-use ottla_bucket::rules::{self, LocalLog, Policy};
+use ottla_bucket::rules::{self, LocalLog, Policy, RetentionLimits};
 use ottla_bucket::store::Call;
 use ottla_common::cluster_tree::RemoteLog;
 use ottla_common::types::Uuid;
@@ -292,7 +292,7 @@ impl World {
             is_tiered: true,
             uploads: true,
             may_delete: true,
-            retention_bytes: self.retention_bytes,
+            retention: RetentionLimits { max_bytes: self.retention_bytes, ..Default::default() },
             object_bytes: self.random.u64(100..1000),
             object_ms: 2000,
             delete_delay_ms: self.random.u64(..2000),

@@ -38,8 +38,8 @@ fn epochs(starts: &[(i32, i64)]) -> Vec<EpochStart> {
 fn retention_by_size_counts_each_record_once() {
     let manifest = manifest(&[10, 20, 30]);
     let start = |local_bytes, max| {
-        let policy = Policy { retention_bytes: Some(max), ..Policy::default() };
-        retained_from(&manifest, local_bytes, &policy, 0)
+        let limits = RetentionLimits { max_bytes: Some(max), ..Default::default() };
+        retained_from(&manifest, local_bytes, limits, 0)
     };
     assert_eq!([start(0, 300), start(0, 201), start(0, 200), start(150, 200)], [0, 0, 10, 20]);
 }
@@ -48,9 +48,9 @@ fn retention_by_size_counts_each_record_once() {
 fn retention_by_age_stops_at_the_first_young_extent_and_needs_a_trusted_clock() {
     let mut manifest = manifest(&[10, 20, 30]);
     manifest.extents[1].max_timestamp = 1000;
-    let policy = Policy { retention_ms: Some(50), ..Policy::default() };
-    assert_eq!(retained_from(&manifest, 0, &policy, 1000), 10);
-    assert_eq!(retained_from(&manifest, 0, &Policy::default(), i64::MAX), 0);
+    let limits = RetentionLimits { max_age_ms: Some(50), ..Default::default() };
+    assert_eq!(retained_from(&manifest, 0, limits, 1000), 10);
+    assert_eq!(retained_from(&manifest, 0, RetentionLimits::default(), i64::MAX), 0);
 }
 
 /// KAFKA-15351.

@@ -41,8 +41,7 @@ impl UnifiedLog {
         self.note_start(is_leader);
         let end = self.local().offsets().high_watermark;
         let report = self.start_history.lock().report(lowest, end, monotonic_ms())?;
-        let limits = RetentionLimits::of(&self.config(), self.logs.clock().is_trusted());
-        let limits = limits.percent(RISK_PERCENT);
+        let limits = self.retention_limits().percent(RISK_PERCENT);
         Some(LogReport {
             at_risk_before: self.at_risk_before(limits),
             at_risk_before_ms: limits

@@ -7,13 +7,13 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use ottla_protocol::record_batch::{RecordBatch, batches};
+pub use ottla_retention::choice::RetentionLimits;
 
 use super::Log;
 use super::folder::LogFolder;
 use super::producers::entry::RestoredProducer;
 use super::producers::marker::find_marker;
 use super::producers::{ProducerBatch, ProducerState, Producers, snapshot};
-pub use super::writer::RetentionLimits;
 use crate::error::StorageError;
 use crate::formats::leader_epochs::{EpochEntry, LeaderEpochs};
 use crate::segment::Segment;

@@ -26,7 +26,6 @@ use crate::segment::Segment;
 pub(crate) use append::follower_batches;
 pub use append::{AppendInfo, LeaderAppend};
 pub(crate) use compaction::ReplacedSegments;
-pub use retention::RetentionLimits;
 pub(super) use retention::deletable;
 
 #[derive(Debug)]

@@ -1,11 +1,8 @@
 //! Deleting the oldest segments, whole, when they are too old or the log is too large.
-//!
-//! Only the leader applies these limits. A follower deletes what lies before the leader's log start
-//! offset, which comes with each fetch, so that neither its clock nor its settings can delete what
-//! the leader keeps. The leader deletes by age only while its clock is trusted
-//! ([`crate::trusted_clock`]).
 
 use std::sync::Arc;
+
+use ottla_retention::choice::{self, Cause, LogBounds, RetentionLimits, Span};
 
 use super::LogWriter;
 use crate::disk::discard::{Discard, Reason};
@@ -13,42 +10,6 @@ use crate::error::StorageError;
 use crate::log_config::LogConfig;
 use crate::offsets::LogOffsets;
 use crate::segment::Segment;
-
-/// What the oldest segments are judged by.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct RetentionLimits {
-    /// `None`: segments are not deleted by age.
-    pub max_age_ms: Option<i64>,
-    /// `None`: segments are not deleted by size.
-    pub max_bytes: Option<u64>,
-    /// The records stay in the bucket. So a segment is at least as old as its last write, and a
-    /// timestamp in the future does not keep it, and all later ones, on the disk.
-    pub is_local: bool,
-}
-
-impl RetentionLimits {
-    /// The limits that a leader applies.
-    pub fn of(config: &LogConfig, is_clock_trusted: bool) -> Self {
-        if !config.cleanup_delete {
-            return Self::default();
-        }
-        Self {
-            max_age_ms: Some(config.retention_ms).filter(|ms| is_clock_trusted && *ms >= 0),
-            max_bytes: u64::try_from(config.retention_bytes).ok(),
-            is_local: false,
-        }
-    }
-
-    /// This share of each limit.
-    #[must_use]
-    pub fn percent(self, percent: u8) -> Self {
-        Self {
-            max_age_ms: self.max_age_ms.map(|ms| ms / 100 * i64::from(percent)),
-            max_bytes: self.max_bytes.map(|bytes| bytes / 100 * u64::from(percent)),
-            ..self
-        }
-    }
-}
 
 impl LogWriter {
     /// Deletes the oldest segments that are beyond the limits or before the log's start, but never
@@ -59,7 +20,16 @@ impl LogWriter {
         config: &LogConfig,
         now_ms: i64,
     ) -> Result<usize, StorageError> {
-        self.delete_oldest(self.deletable(limits, now_ms), config, now_ms)
+        let chosen = self.deletable(limits, now_ms);
+        let LogOffsets { start, high_watermark, .. } = self.offsets.get();
+        let reason = |&(Span { age_ms, .. }, cause): &(Span, Cause)| match cause {
+            Cause::BeforeStart => Reason::BeforeStart { log_start_offset: start },
+            Cause::Age { retention_ms } => Reason::Age { age_ms, retention_ms, high_watermark },
+            Cause::Size { bytes_left, retention_bytes } => {
+                Reason::Size { bytes_left, retention_bytes, high_watermark }
+            }
+        };
+        self.delete_oldest(chosen.iter().map(reason).collect(), config, now_ms)
     }
 
     /// Deletes a segment for each reason.
@@ -112,7 +82,7 @@ impl LogWriter {
         Ok(())
     }
 
-    pub(super) fn deletable(&self, limits: RetentionLimits, now_ms: i64) -> Vec<Reason> {
+    pub(super) fn deletable(&self, limits: RetentionLimits, now_ms: i64) -> Vec<(Span, Cause)> {
         deletable(&self.segments.list().load(), &self.offsets.get(), limits, now_ms)
     }
 
@@ -136,33 +106,24 @@ pub(crate) fn deletable(
     offsets: &LogOffsets,
     limits: RetentionLimits,
     now_ms: i64,
-) -> Vec<Reason> {
-    let high_watermark = offsets.high_watermark;
+) -> Vec<(Span, Cause)> {
     // Read once, since the active segment may grow.
-    let sizes: Vec<u64> = segments.iter().map(|segment| segment.size()).collect();
-    let mut bytes_left: u64 = sizes.iter().sum();
-    let mut reasons = Vec::new();
-    for (number, (segment, size)) in segments.iter().zip(sizes).enumerate() {
-        let next = segments.get(number + 1);
-        let end = next.map_or(offsets.end, |next| next.base_offset());
-        let is_empty_active = next.is_none() && size == 0;
-        if end > high_watermark || is_empty_active {
-            break;
-        }
-        let is_too_much = |max: &u64| bytes_left > *max && bytes_left - size >= *max;
-        let too_much = limits.max_bytes.filter(is_too_much);
-        bytes_left -= size;
-        let written_ms = || if limits.is_local { segment.written_ms() } else { i64::MAX };
-        let age_ms = || now_ms.saturating_sub(segment.newest_ms().min(written_ms()));
-        reasons.push(if end <= offsets.start {
-            Reason::BeforeStart { log_start_offset: offsets.start }
-        } else if let Some(retention_ms) = limits.max_age_ms.filter(|max| age_ms() > *max) {
-            Reason::Age { age_ms: age_ms(), retention_ms, high_watermark }
-        } else if let Some(retention_bytes) = too_much {
-            Reason::Size { bytes_left, retention_bytes, high_watermark }
-        } else {
-            break;
-        });
-    }
-    reasons
+    let mut sizes: Vec<u64> = segments.iter().map(|segment| segment.size()).collect();
+    // An empty active segment stays.
+    sizes.pop_if(|size| *size == 0);
+    let LogOffsets { start, high_watermark, end, .. } = *offsets;
+    let log = LogBounds { start, high_watermark, bytes: sizes.iter().sum() };
+    let age_ms = |segment: &Segment, end_offset: i64| {
+        // An age may cost a call to the disk.
+        limits.max_age_ms.filter(|_| start < end_offset && end_offset <= high_watermark)?;
+        let written_ms = if limits.is_local { segment.written_ms() } else { i64::MAX };
+        Some(now_ms.saturating_sub(segment.newest_ms().min(written_ms)))
+    };
+    let ends = segments.iter().skip(1).map(|next| next.base_offset()).chain([end]);
+    let spans = segments.iter().zip(sizes).zip(ends).map(|((segment, bytes), end_offset)| Span {
+        end_offset,
+        bytes,
+        age_ms: age_ms(segment, end_offset).unwrap_or(0),
+    });
+    choice::deletable(spans, log, limits).collect()
 }

@@ -3,7 +3,9 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::{LogWriter, RetentionLimits};
+use ottla_retention::choice::RetentionLimits;
+
+use super::LogWriter;
 use crate::disk::discard::Reason;
 use crate::error::StorageError;
 use crate::formats::leader_epochs::LeaderEpochs;
