@@ -20,6 +20,7 @@ pub(crate) mod known_brokers;
 pub(crate) mod partition_admin;
 mod quotas;
 pub(crate) mod restoration;
+mod retention;
 mod roles;
 mod schemas;
 mod topics;

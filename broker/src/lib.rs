@@ -6,8 +6,8 @@
 //! bottom up: `error`, `history`, `metrics`, `network` (bytes and frames only), `security`,
 //! `peers`, `quotas`, `replication`, `sampling`, `internal_topics`, `controller`, `admin`,
 //! `groups`; side by side `transactions`, `share` and `schemas`; `mirror`, `tiering`, `telemetry`,
-//! `mover`, `lag`, `handlers`, `monitoring`; then `broker`, which starts all parts, and `serve`,
-//! the server's command line.
+//! `mover`, `lag`, `retention`, `handlers`, `monitoring`; then `broker`, which starts all parts,
+//! and `serve`, the server's command line.
 
 pub mod admin;
 pub mod broker;
@@ -26,6 +26,7 @@ mod network;
 mod peers;
 mod quotas;
 pub mod replication;
+mod retention;
 mod sampling;
 pub mod schemas;
 mod search;

@@ -12,6 +12,7 @@ mod groups;
 mod impairments;
 mod lags;
 mod mirrors;
+mod retention;
 mod server;
 mod share;
 mod transactions;
@@ -44,6 +45,7 @@ use crate::replication::partition::leading::Leading;
 use crate::telemetry::clients::TelemetryFigures;
 use groups::GroupFigures;
 use lags::LagFigures;
+use retention::RetentionFigures;
 pub(crate) use server::start;
 pub(crate) use troubles::CoordinatorSurvey;
 use usage::UsageFigures;
@@ -162,7 +164,8 @@ impl Pages for BrokerPages {
             .chain(silence)
             .chain(self.coordinators.warnings())
             .chain(problems)
-            .chain(lags::warnings(&self.parts.lag.report()))
+            .chain(self.parts.retention.problems())
+            .chain(lags::warnings(&self.parts.lag.report(), self.parts.retention.hold_warnings()))
             .chain(self.parts.audit.as_ref().and_then(ottla_common::audit::AuditLog::problem))
             .chain(self.protected_mode.warning())
             .collect()
@@ -209,6 +212,7 @@ struct Figures {
     transaction_verifications: Durations,
     partitions: Vec<PartitionFigures>,
     lags: LagFigures,
+    retention: RetentionFigures,
     groups: GroupFigures,
     usage: UsageFigures,
     telemetry: TelemetryFigures,
@@ -301,6 +305,7 @@ impl Figures {
             transaction_verifications: parts.verifier.took.get(),
             partitions,
             lags,
+            retention: RetentionFigures::of(parts),
             groups: GroupFigures::of(parts),
             usage: UsageFigures::of(parts),
             telemetry: parts.telemetry.figures(),
@@ -432,6 +437,7 @@ impl Collector for Figures {
         encode_durations(verifications, &self.transaction_verifications)?;
         self.encode_partitions(&mut encoder)?;
         self.lags.encode(&mut encoder)?;
+        self.retention.encode(&mut encoder)?;
         self.groups.encode(&mut encoder)?;
         self.usage.encode(&mut encoder)?;
         clients::encode(&self.telemetry, &mut encoder)

@@ -86,7 +86,11 @@ groups:
         annotations:
           summary: "A disk of {{ $labels.instance }} is full, and stores no records"
       - alert: OttlaDiskFilling
-        expr: ottla_broker_disk_free_bytes / ottla_broker_disk_size_bytes < 0.15
+        # With retention.min.ms, a healthy disk stays near 15 % free. Below 10 %, early deletion does not keep up.
+        expr: >-
+          ottla_broker_disk_free_bytes / ottla_broker_disk_size_bytes < 0.15
+          unless ((ottla_broker_disk_free_bytes + ottla_broker_disk_expendable_bytes) / ottla_broker_disk_size_bytes >= 0.15
+          and ottla_broker_disk_free_bytes / ottla_broker_disk_size_bytes >= 0.1)
         for: 5m
         labels:
           severity: warning
@@ -114,7 +118,14 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "Group {{ $labels.group }} has lost {{ $value | humanize }} unread offsets of {{ $labels.topic }} to retention"
+          summary: "Group {{ $labels.group }} has lost {{ $value | humanize }} unread offsets of {{ $labels.topic }}"
+      - alert: OttlaRetentionHeld
+        expr: sum by (cause) (ottla_broker_retention_held_partitions) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Old records pile up for a group in retention.groups ({{ $labels.cause }})"
       - alert: OttlaLagUnknown
         expr: ottla_broker_unknown_lags > 0
         for: 15m

@@ -161,6 +161,14 @@ def overtaken_group(cluster):
     cluster.client("groups", "delete", "late")
 
 
+def misspelled_group(cluster):
+    cluster.retry("topics", "create", "held", "-p", "1", "-r", "3", "--config", "retention.ms=1d",
+                  "--config", "retention.bytes=10MiB", "--config", "retention.groups=biling")
+    cluster.client("produce", "held", "--timestamp-ms", str(int(time.time() - 9 * 86400) * 1000), text="old\n" * 3)
+    yield {"OttlaRetentionHeld"}
+    cluster.client("configs", "unset", "topic", "held", "retention.groups")
+
+
 def too_many_series(cluster):
     cluster.client("configs", "set", "broker", "default", "metrics.series.max=2")
     yield {"OttlaSeriesLeftOut"}
@@ -313,7 +321,7 @@ def lost_bucket(cluster):
 
 FAULTS = [stalled_group, dead_broker, unclean_election, no_majority, dead_coordinator, stalled_coordinator, slow_disk,
           hung_disk, full_disk, filling_disk, few_files, expiring_certificate, throttled_mirror, recreated_source_topic,
-          dead_source, lost_bucket, overtaken_group, too_many_series, hung_file_system]
+          dead_source, lost_bucket, overtaken_group, misspelled_group, too_many_series, hung_file_system]
 
 
 def start_cluster(binaries, base, stack):

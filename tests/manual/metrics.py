@@ -34,6 +34,7 @@ SOURCES = {
 # The labels of metrics that have no series in this cluster.
 ABSENT_LABELS = {
     "ottla_broker_telemetry_clients": ["client_id", "client_instance_id", "software_name", "software_version", "address"],
+    "ottla_broker_topic_retained_seconds": ["topic"],
     "ottla_broker_share_group_lag": ["group", "topic", "partition"],
     **{f"ottla_broker_group_{name}": ["group", "topic"] for name in ("lost_offsets", "loss_age_seconds", "partitions_at_risk")},
 }

@@ -9,12 +9,13 @@ use ottla_common::cluster_tree::{AdoptionPhase, BrokerDirectories, StoredRole};
 use ottla_common::coordination::client::Client;
 use ottla_common::coordination::protocol::Op;
 use ottla_common::types::BrokerId;
+use ottla_metadata::config::retention::LOG_RETENTION_GROUPS;
 use ottla_protocol::crc32c;
 use ottla_storage::dir::ownership::OWN_FILES;
 use ottla_storage::log::tier::EVICTED_FILE;
 use ottla_storage::log_manager::{LogManager, LogManagerConfig};
 
-use crate::cluster::checks::{SHARED_FEATURES, refuse_escaped_acls};
+use crate::cluster::checks::{SHARED_FEATURES, refuse_default_hold, refuse_escaped_acls};
 use crate::cluster::{Cluster, Znodes};
 use crate::findings::Findings;
 use crate::folders::survey::{is_log, log_names};
@@ -60,6 +61,8 @@ pub async fn give_back(
         findings.ok(outdated::check_node(&tree, state.phase, node).and_then(|()| recover(node)));
         node.log_dirs.iter().for_each(|dir| _ = log_names(dir, findings));
         refuse_evicted(node, findings);
+        let groups = node.settings.text(LOG_RETENTION_GROUPS, "");
+        refuse_default_hold(&format!("the file of broker {}", node.id), &groups, findings);
         if !is_kraft {
             findings.ok(check_zookeeper(zookeeper(node).await, node, client));
         }

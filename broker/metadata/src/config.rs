@@ -9,6 +9,7 @@
 //! - [`keys`]: the tables of all keys, with types, defaults, valid values and descriptions
 //! - [`topic`], [`broker`]: typed effective configs, for the code that uses them
 //! - [`schema_validation`]: the topic configs that check records against their schemas
+//! - [`retention`]: the topic configs that wait for groups, or free a short disk
 //! - [`listeners`]: parses listeners and their limits
 //! - [`describe`]: all keys with their values and sources, for DescribeConfigs
 //! - [`client_metrics`]: the configs of client metrics subscriptions
@@ -39,6 +40,7 @@ pub mod reference;
 mod refusal;
 pub(crate) mod relations;
 pub mod restored;
+pub mod retention;
 pub mod schema_validation;
 pub mod topic;
 mod typed_values;
@@ -48,6 +50,7 @@ pub use broker::{
     SaslConfig, SaslListenerConfig, TokenConfig,
 };
 pub use keys::OffsetReset;
+pub use retention::{RETENTION_GROUPS, RETENTION_MIN_MS};
 pub use topic::TopicConfig;
 
 use keys::{ConfigKey, Value};
@@ -146,6 +149,11 @@ pub(crate) fn topic_value(
 ) -> Option<Value> {
     let own = topic.get(key.name).and_then(|text| key.parse(text).ok());
     own.or_else(|| layers.topic_default(key))
+}
+
+/// The value that a topic itself sets, if it is valid.
+fn own_value(topic: &Overrides, name: &str) -> Option<Value> {
+    keys::topic_key(name)?.parse(topic.get(name)?).ok()
 }
 
 #[cfg(test)]

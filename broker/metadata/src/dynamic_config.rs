@@ -5,11 +5,13 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use ottla_common::cluster_tree::{ConfigKind, RestoredSettings};
+use ottla_common::internal_topics::GuardedTopic;
 use ottla_common::types::BrokerId;
 
 use crate::config::broker::UsableOverrides;
 use crate::config::group_bounds::capped;
 use crate::config::restored::{keep_records, keep_trash_and_offsets};
+use crate::config::retention::{LOG_RETENTION_GROUPS, RETENTION_GROUPS, group_ids};
 use crate::config::{BrokerConfig, BrokerLayers, Overrides, TopicConfig};
 use crate::image::MetadataImage;
 
@@ -108,7 +110,29 @@ impl DynamicConfig {
 
     /// The effective configs of a topic on this broker.
     pub fn topic(&self, image: &MetadataImage, topic: &str) -> TopicConfig {
-        topic_config(image, topic, self.started_with.broker_id, &self.at(image).layers())
+        let mut config =
+            topic_config(image, topic, self.started_with.broker_id, &self.at(image).layers());
+        let is_internal = GuardedTopic::named(topic, &self.started_with.registry.topic).is_some();
+        if is_internal {
+            config.retention_groups.clear();
+        }
+        if is_internal || image.flaws.affect(topic) {
+            config.retention_min_ms = -1;
+        }
+        config
+    }
+
+    /// Whether a topic's effective `retention.groups` names a group. Needs no replica, and only a
+    /// few lookups for a group that no config names.
+    pub fn is_retained_for(&self, image: &MetadataImage, topic: &str, group: &str) -> bool {
+        let names_it = |layer: &Overrides, key: &str| {
+            layer.get(key).is_some_and(|text| group_ids(text).any(|id| id == group))
+        };
+        let effective = self.at(image);
+        let may_be_named = names_it(&image.topic_overrides(topic), RETENTION_GROUPS)
+            || effective.layers().iter().any(|(_, layer)| names_it(layer, LOG_RETENTION_GROUPS))
+            || effective.restored.is_some();
+        may_be_named && self.topic(image, topic).retention_groups.iter().any(|id| id == group)
     }
 }
 
@@ -179,5 +203,23 @@ mod tests {
         assert!(!effective.config.transactions.partition_verification);
         assert_eq!(effective.config.groups.consumer.assignment_interval_ms, 5);
         assert_eq!(dynamic.topic(&image, "t").retention_ms, 6);
+    }
+
+    #[test]
+    fn a_hold_and_a_floor_are_inherited_except_by_internal_topics() {
+        let (dynamic, mut image) = (dynamic(), MetadataImage::default());
+        let defaults = [("log.retention.groups", "a, b"), ("log.retention.min.ms", "5")];
+        set(&mut image, DEFAULT_ENTITY, &defaults);
+        let value = Arc::new(Overrides::from([("retention.groups".to_owned(), "c".to_owned())]));
+        image.topic_configs.insert("own".into(), Guarded { value, node_version: 0 });
+        for (topic, held, floor_ms) in [
+            ("t", [true, false], 5),
+            ("own", [false, true], 5),
+            ("__share_group_state", [false, false], -1),
+            ("_schemas", [false, false], -1),
+        ] {
+            assert_eq!(["b", "c"].map(|group| dynamic.is_retained_for(&image, topic, group)), held);
+            assert_eq!(dynamic.topic(&image, topic).retention_min_ms, floor_ms, "{topic}");
+        }
     }
 }

@@ -94,6 +94,8 @@ pub struct MetadataImage {
     pub brokers_dropping_outcomes: OrdSet<BrokerId>,
     /// The registered brokers of a version without `BrokerRegistration::knows_moves`.
     pub brokers_ignoring_moves: OrdSet<BrokerId>,
+    /// The registered brokers of a version without `BrokerRegistration::knows_holds`.
+    pub brokers_ignoring_holds: OrdSet<BrokerId>,
     pub features: FinalizedLevels,
     /// Topic names with which a new name could collide.
     pub colliding_names: CollidingNames,

@@ -321,6 +321,9 @@ pub const SEARCH_DECODED_BYTES_MAX: usize = 8 << 20;
 /// How often topics with `key.index.enable` are checked for new records.
 pub const KEY_INDEX_INTERVAL: Duration = Duration::from_secs(5);
 
+/// The groups in one `retention.groups`. A leader asks the coordinator of each before it deletes.
+pub const RETENTION_GROUPS_MAX: usize = 32;
+
 /// Links of one cluster. Each keeps several connections from every broker to every broker of its
 /// source.
 pub const MIRROR_LINKS_MAX: usize = 64;

@@ -20,3 +20,24 @@ pub(crate) const EVENTS_MAX: usize = 64;
 
 /// How far two ages can be off that were measured on different clocks.
 pub(crate) const ROUNDING_MS: u64 = 20;
+
+/// How long a group's offset counts after it was asked for. The group may be reset at any time.
+pub(crate) const ANSWER_LIFETIME_MS: u64 = 5_000;
+
+/// A group's coordinator may be silent for this long without a warning: it may be failing over.
+pub(crate) const SILENCE_MS: u64 = 20_000;
+
+/// A disk is short from this usage on.
+pub const SHORT_PERCENT: u64 = 85;
+
+/// The usage down to which a short disk deletes.
+pub(crate) const TARGET_PERCENT: u64 = 80;
+
+/// From this usage on, a disk does not wait for the eviction of tiered segments.
+pub(crate) const URGENT_PERCENT: u64 = 90;
+
+/// A disk that cannot end its shortage still deletes down to this usage once, to take writes.
+pub(crate) const WRITABLE_PERCENT: u64 = 95;
+
+/// How long a file system may take to show freed space. Btrfs commits every 30 seconds.
+pub(crate) const FREEING_MS: u64 = 40_000;

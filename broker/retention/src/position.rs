@@ -3,7 +3,8 @@
 //!
 //! Every such offset is counted, once. A loss is also *reported*, in the log, in health and to the
 //! alert, unless DeleteRecords asked for it, or the group has abandoned the topic: its members
-//! read other topics, or it has no members and has not moved since its previous loss.
+//! read other topics, or it has no members and has not moved since its previous loss. All losses
+//! of a group in `retention.groups` are reported.
 
 #[cfg(test)]
 mod tests;
@@ -74,6 +75,8 @@ pub struct PastCommit {
 #[derive(Clone, Copy, Debug)]
 pub struct Observation<'a> {
     pub share_group: Option<&'a str>,
+    /// Whether the topic's `retention.groups` has the group.
+    pub is_named: bool,
     pub progress: Progress,
     /// Some of the commits since `progress.first`. Needed only if [`Position::may_have_jumped`].
     pub commits: &'a [PastCommit],
@@ -117,7 +120,7 @@ pub struct NewLoss {
     pub expired: i64,
     /// The expired offsets to report now, with earlier ones that were not reported.
     pub reported: i64,
-    /// Only of the first trim that passes the group.
+    /// Only of the first trim that passes the group, unless it is named.
     pub trimmed: i64,
 }
 
@@ -153,6 +156,9 @@ pub struct Position {
     /// Whether a round has seen what follows the group's offset.
     knows_next: bool,
     unreported: i64,
+    is_named: bool,
+    /// The part of `loss.trimmed` that was reported.
+    reported_trimmed: i64,
     reported_at_ms: Option<u64>,
     risk: Option<Risk>,
     /// A consumer may work through its buffer for minutes after its miss, and the leader may change
@@ -167,6 +173,15 @@ impl Position {
 
     pub fn loss(&self) -> Loss {
         self.loss
+    }
+
+    /// As of the leader's last answer.
+    pub fn is_named(&self) -> bool {
+        self.is_named
+    }
+
+    pub fn reported_trimmed(&self) -> i64 {
+        self.reported_trimmed
     }
 
     /// Whether offsets were deleted that members may have read, and have yet to commit.
@@ -211,6 +226,7 @@ impl Position {
     pub fn observe(&mut self, seen: &Observation<'_>) -> NewLoss {
         let Observation { progress, log, monotonic_ms: now_ms, .. } = *seen;
         let mut seen = *seen;
+        self.is_named = seen.is_named;
         let previous = match self.previous.replace(progress) {
             None => Progress { offset: self.begin(&seen), ..progress },
             Some(previous) if is_rewound(&previous, &progress) => {
@@ -253,7 +269,7 @@ impl Position {
         if progress.offset < log.start || found.reported > 0 {
             self.behind_at_ms = now_ms;
         } else if now_ms >= self.behind_at_ms + LOSS_MEMORY_MS {
-            self.loss = Loss::default();
+            (self.loss, self.reported_trimmed) = (Loss::default(), 0);
         }
         found
     }
@@ -332,12 +348,16 @@ impl Position {
         self.misses_ahead.retain(|miss| miss.start > self.settled);
 
         let expired = self.loss.expired - before.expired;
-        let trimmed = if before.trimmed == 0 { self.loss.trimmed } else { 0 };
+        let mut trimmed = if before.trimmed == 0 { self.loss.trimmed } else { 0 };
+        if seen.is_named {
+            trimmed = self.loss.trimmed - self.reported_trimmed;
+            self.reported_trimmed = self.loss.trimmed;
+        }
         let is_first = progress.members == Members::None && !seen.stands_since_loss;
-        let is_reported = has_returned || (expired > 0 && (is_active || is_first));
+        let is_reported = seen.is_named || has_returned || (expired > 0 && (is_active || is_first));
         self.unreported += expired;
         let reported = if is_reported { self.unreported } else { 0 };
-        if reported > 0 {
+        if reported > 0 || (seen.is_named && trimmed > 0) {
             self.reported_at_ms = Some(seen.monotonic_ms);
         }
         if is_reported || has_moved {
@@ -382,14 +402,17 @@ impl Position {
     fn observe_risk(&mut self, seen: &Observation<'_>, is_reading: bool) {
         let Observation { progress, log, monotonic_ms: now_ms, .. } = *seen;
         let is_abandoned = match progress.members {
-            Members::None => seen.stands_since_loss,
+            Members::None => seen.stands_since_loss && !seen.is_named,
             Members::Subscribed => false,
-            Members::Elsewhere | Members::AtSource => true,
+            Members::Elsewhere => !seen.is_named,
+            Members::AtSource => true,
         };
+        let at_risk_before =
+            if seen.is_named { log.named_at_risk_before } else { log.at_risk_before };
         // A segment may stay until after the offsets of a stopped group have expired.
         let next_ms = self.count.and_then(|count| count.first_timestamp_ms);
-        let is_next_old = next_ms.is_some() && next_ms < log.at_risk_before_ms;
-        let is_near = self.settled.max(log.start) < log.at_risk_before
+        let is_next_old = !seen.is_named && next_ms.is_some() && next_ms < log.at_risk_before_ms;
+        let is_near = self.settled.max(log.start) < at_risk_before
             || (is_next_old && self.is_stalled(now_ms));
         let has_records = self.lag > i64::from(self.count.is_none());
         if is_abandoned || !has_records || !is_near {
@@ -397,7 +420,7 @@ impl Position {
             return;
         }
         self.risk.take_if(|risk| !risk.is_confirmed && self.settled >= risk.offset);
-        let new = Risk { offset: log.at_risk_before, since_ms: now_ms, is_confirmed: false };
+        let new = Risk { offset: at_risk_before, since_ms: now_ms, is_confirmed: false };
         let risk = self.risk.get_or_insert(new);
         risk.is_confirmed |= !is_reading || now_ms >= risk.since_ms + COMMIT_DELAY_MS;
     }

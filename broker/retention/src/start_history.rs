@@ -40,6 +40,11 @@ pub struct LogReport {
     pub at_risk_before: i64,
     /// A record with an earlier timestamp is near `retention.ms`, although its segment may stay.
     pub at_risk_before_ms: Option<i64>,
+    /// The topic's `retention.groups`, and what takes the place of `at_risk_before` for them.
+    #[serde(default)]
+    pub named_groups: Vec<String>,
+    #[serde(default)]
+    pub named_at_risk_before: i64,
     /// The oldest first.
     pub earlier_starts: Vec<EarlierStart>,
     /// By offset.
@@ -127,10 +132,9 @@ impl StartHistory {
             start: self.start?,
             end,
             trimmed: self.trimmed.clone(),
-            at_risk_before: 0,
-            at_risk_before_ms: None,
             earlier_starts: earlier_starts.collect(),
             misses,
+            ..LogReport::default()
         })
     }
 }

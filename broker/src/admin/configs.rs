@@ -19,6 +19,7 @@ use ottla_metadata::image::Overrides;
 use ottla_protocol::error_code::ErrorCode;
 use tracing::info;
 
+use super::retention::check_defaults_are_known;
 use super::{AdminError, ClusterAdmin, is_refused_first, unknown_topic};
 use crate::controller::writes::{create_node, is_lost_race, newest_zxid, topic_check};
 
@@ -52,6 +53,7 @@ impl ClusterAdmin {
                 ConfigChange::Replace(entries) => replace_topic(entries, layers),
             })?;
             self.check_tiering(current, &next)?;
+            self.check_retention(topic, Some(current), &next)?;
             self.check_fixed_configs(topic, current, &next).map(|()| next)
         };
         self.change_config(ConfigKind::Topics, topic, next, validate_only).await
@@ -124,6 +126,8 @@ impl ClusterAdmin {
                 }
             };
             check_reconfiguration(before, after)?;
+            check_defaults_are_known(&self.image.load(), current, &next)?;
+            self.check_retention_defaults(&before, &after)?;
             match scope {
                 BrokerScope::One => self.check_cordon(current, &next)?,
                 BrokerScope::All => self.check_on_every_broker(before, after)?,
@@ -142,9 +146,11 @@ impl ClusterAdmin {
         let image = self.image.load();
         image.brokers.keys().try_for_each(|id| {
             let own = &*image.broker_overrides(*id);
-            check_relations(BrokerLayers { own, ..before }, BrokerLayers { own, ..after }).map_err(
-                |found| Refusal::InvalidRequest(format!("On broker {id}: {}", found.message())),
-            )
+            let (before, after) = (BrokerLayers { own, ..before }, BrokerLayers { own, ..after });
+            let checked = check_relations(before, after);
+            checked.and_then(|()| self.check_retention_defaults(&before, &after)).map_err(|found| {
+                Refusal::InvalidRequest(format!("On broker {id}: {}", found.message()))
+            })
         })
     }
 

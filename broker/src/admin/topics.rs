@@ -77,6 +77,7 @@ impl ClusterAdmin {
         let replicas = self.on_known_brokers(&image, place).await?;
         check_replication_factor(&replicas)?;
         let overrides = self.checked_topic_overrides(&spec.configs)?;
+        self.check_retention(&spec.name, None, &overrides).map_err(super::configs::refusal)?;
         let random = || {
             let text = "Cannot generate a topic ID: the system returned no random bytes.";
             AdminError::new(ErrorCode::UnknownServerError, text)

@@ -127,6 +127,7 @@ pub(crate) fn registrar(
             keeps_outcomes: true,
             watches_disks: true,
             knows_moves: true,
+            knows_holds: true,
             log_dirs: registered_log_dirs(parts),
             has_bucket: config.bucket.url.is_some(),
             registered_at_ms: wall_time_ms(),

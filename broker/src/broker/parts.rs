@@ -181,6 +181,7 @@ fn start_tasks(parts: &Parts, background: &Shutdown) {
         peers: parts.peers.for_purpose(Purpose::Lag),
     };
     background.spawn(parts.lag.clone().run(sources, background.clone()));
+    parts.retention.start(&parts.peers, background);
     let (metrics, replicas) = (parts.metrics.clone(), parts.replicas.clone());
     background.spawn(sampling::run(metrics, replicas, parts.image.clone(), background.clone()));
 }

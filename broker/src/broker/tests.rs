@@ -58,6 +58,8 @@ fn topic_configs_reach_the_log() {
         "message.timestamp.after.max.ms" = "7" => message_timestamp_after_max_ms == 7,
         "message.timestamp.before.max.ms" = "7" => message_timestamp_before_max_ms == 7,
         "min.compaction.lag.ms" = "7" => min_compaction_lag_ms == 7,
+        "retention.groups" = "a, b" => retention_groups == ["a", "b"],
+        "retention.min.ms" = "0" => retention_min_ms == 0,
         "segment.index.bytes" = "700" => segment_index_bytes == 700,
         "segment.jitter.ms" = "7" => segment_jitter_ms == 7,
     }
@@ -76,6 +78,7 @@ fn the_defaults_of_topics_reach_the_log() {
         "log.message.timestamp.after.max.ms" = "7" => message_timestamp_after_max_ms == 7,
         "log.message.timestamp.before.max.ms" = "7" => message_timestamp_before_max_ms == 7,
         "log.preallocate" = "true" => preallocate == true,
+        "log.retention.min.ms" = "7" => retention_min_ms == 7,
         "log.retention.minutes" = "7" => retention_ms == 420_000,
         "log.roll.hours" = "2" => segment_ms == 7_200_000,
         "log.roll.jitter.hours" = "2" => segment_jitter_ms == 7_200_000,

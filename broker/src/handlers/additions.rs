@@ -5,6 +5,7 @@ mod bucket;
 mod catch_up;
 mod copy;
 mod history;
+mod holds;
 mod lag;
 mod mirror;
 mod mirror_peer;
@@ -12,6 +13,7 @@ mod moves;
 mod ping;
 mod purge;
 mod registry_log;
+mod relief;
 mod roles;
 mod scrub;
 mod traffic;
@@ -37,6 +39,8 @@ pub(super) fn describe_cluster(context: Context, request: DescribeClusterRequest
         Some(OwnRequest::Scrub) => scrub::handle(&context, &request),
         Some(OwnRequest::Moves) => moves::handle(context, &request),
         Some(OwnRequest::Lag) => lag::handle(context, &request),
+        Some(OwnRequest::Holds) => holds::handle(context, &request),
+        Some(OwnRequest::Relief) => relief::handle(context, &request),
         Some(OwnRequest::History) => history::handle(context, request),
         Some(OwnRequest::Traffic) => traffic::handle(&context, &request),
         Some(OwnRequest::Bucket) => bucket::handle(&context, &request),

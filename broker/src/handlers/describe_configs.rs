@@ -18,6 +18,7 @@ use std::collections::BTreeSet;
 use ottla_metadata::config::describe::{
     ConfigEntry, describe_all_brokers, describe_broker, describe_group, describe_topic,
 };
+use ottla_metadata::config::retention::is_hold_or_floor;
 use ottla_metadata::config::{client_metrics, loggers};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::describe_configs::request::DescribeConfigsResource;
@@ -80,7 +81,15 @@ fn entries(
             if image.topic(name).is_none() {
                 return Err((ErrorCode::UnknownTopicOrPartition, String::new()));
             }
-            Ok(describe_topic(&image.topic_overrides(name), &layers))
+            let own = image.topic_overrides(name);
+            let mut entries = describe_topic(&own, &layers);
+            // Internal topics do not inherit these.
+            if context.parts.admin.guards_of(name).is_some() {
+                entries.retain(|entry| {
+                    !is_hold_or_floor(&entry.name) || own.contains_key(&entry.name)
+                });
+            }
+            Ok(entries)
         }
         ConfigResource::Group(group) => Ok(describe_group(&image.group_overrides(group), &layers)),
         ConfigResource::ClientMetrics(name) => {

@@ -83,7 +83,10 @@ fn describe_all(context: &Context, request: &DescribeLogDirsRequest) -> Describe
             (log, describe_future(log, of.as_deref()))
         });
         // Before the volume, so that bytes that are freed meanwhile do not count as used.
-        let spare = is_for_broker.then(|| manager.reclaimable_bytes(dir).to_be_bytes());
+        let spare = is_for_broker.then(|| {
+            let expendable = context.parts.retention.expendable_bytes(dir.path());
+            manager.reclaimable_bytes(dir).saturating_add(expendable).to_be_bytes()
+        });
         let mut described = describe(dir, current.chain(futures));
         let spare = spare.map(|bytes| tagged_field(SPARE_BYTES_TAG, &bytes));
         described.unknown_tagged_fields.extend(spare);

@@ -113,7 +113,8 @@ impl Positions {
             let (partitions, losses): (Vec<_>, Vec<_>) = of_topic.iter_mut().map(observe).unzip();
             let [Followed { read, .. }, ..] = &*of_topic else { continue };
             self.lost_offsets += losses.iter().map(|loss| loss.expired.unsigned_abs()).sum::<u64>();
-            log_losses(read, &losses);
+            let is_named = of_topic.iter().any(|followed| followed.position.is_named());
+            log_losses(read, is_named, &losses);
             let is_recent = |followed: &Followed| {
                 wall_time_ms.saturating_sub(followed.read.committed_at_ms) < ACTIVE_MS
             };
@@ -142,6 +143,7 @@ impl Followed {
                 let share_group = read.is_shared.then_some(&*read.group);
                 let seen = Observation {
                     share_group,
+                    is_named: log.named_groups.iter().any(|named| **named == *read.group),
                     progress,
                     commits: past_commits.get(&key_of(read)).map_or(&[], Vec::as_slice),
                     stands_since_loss,
@@ -165,6 +167,7 @@ impl Followed {
             is_stalled: position.is_stalled(monotonic_ms),
             is_at_risk: position.is_at_risk(),
             loss: position.loss(),
+            reported_trimmed: position.reported_trimmed(),
             is_undecided: position.is_undecided(),
             reported_at_ms: position.reported_at_ms(),
         };
@@ -191,7 +194,7 @@ fn log_removals(removed: HashMap<Key, Position>, image: &MetadataImage) {
 }
 
 /// One line for all partitions of a group in a topic.
-fn log_losses(read: &GroupPartition, losses: &[NewLoss]) {
+fn log_losses(read: &GroupPartition, is_named: bool, losses: &[NewLoss]) {
     let (group, topic) = (&read.group, &read.name.topic);
     let expired: i64 = losses.iter().map(|loss| loss.reported).sum();
     if expired > 0 {
@@ -202,6 +205,12 @@ fn log_losses(read: &GroupPartition, losses: &[NewLoss]) {
     let trimmed: i64 = losses.iter().map(|loss| loss.trimmed).sum();
     if trimmed > 0 {
         let offsets = count_of(trimmed, "offset");
-        info!("a trim of {topic} has deleted {offsets} that group {group:?} had not read");
+        let sentence =
+            format!("a trim of {topic} has deleted {offsets} that group {group:?} had not read");
+        if is_named {
+            warn!("{sentence}");
+        } else {
+            info!("{sentence}");
+        }
     }
 }

@@ -41,6 +41,7 @@ pub(crate) struct PartitionLag {
     pub is_stalled: bool,
     pub is_at_risk: bool,
     pub loss: Loss,
+    pub reported_trimmed: i64,
     pub is_undecided: bool,
     pub reported_at_ms: Option<u64>,
 }
@@ -55,6 +56,7 @@ impl LagReport {
         LossReport {
             groups: self.topics.iter().filter_map(|topic| topic.loss(now_ms)).collect(),
             is_complete: self.unreadable_shards == 0 && !self.is_outdated(),
+            holds: Vec::new(),
         }
     }
 }
@@ -68,6 +70,7 @@ impl TopicLag {
                 found.partitions.insert(partition.number, lost);
             }
             found.expired += expired;
+            found.trimmed += partition.reported_trimmed;
             found.partitions_at_risk += usize::from(partition.is_at_risk);
             found.undecided.extend(partition.is_undecided.then_some(partition.number));
             found.unchecked.extend((!partition.is_checked).then_some(partition.number));

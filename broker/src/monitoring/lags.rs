@@ -8,7 +8,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_diagnostics::losses::GroupLoss;
+use ottla_diagnostics::losses::{GroupLoss, HoldWarning, LossReport};
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 
@@ -17,7 +17,7 @@ use crate::lag::report::{LagReport, PartitionLag, TopicLag};
 /// How long a scrape waits for new lags. A silent leader must not make it fail.
 pub(super) const REFRESH_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// How many losses and risks `/health` names.
+/// How many losses, risks and holds `/health` names.
 const WARNINGS_MAX: usize = 10;
 
 #[derive(Debug)]
@@ -107,8 +107,8 @@ impl LagFigures {
     fn encode_losses(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
         type LossFigure = fn(&GroupLoss) -> Option<f64>;
         let figures: [(&str, &str, LossFigure); 3] = [
-            ("group_lost_offsets", "Unread offsets that retention deleted, for a day", |loss| {
-                loss.reported_ago_ms.map(|_| loss.expired as f64)
+            ("group_lost_offsets", "Unread offsets that were deleted, for a day", |loss| {
+                loss.reported_ago_ms.map(|_| loss.expired.saturating_add(loss.trimmed) as f64)
             }),
             ("group_loss_age_seconds", "Time since the group's last loss was noticed", |loss| {
                 loss.reported_ago_ms.map(|ago_ms| ago_ms as f64 / 1000.0)
@@ -149,8 +149,8 @@ fn sum(topic: &TopicLag, partitions: &[PartitionLag]) -> Option<LagSeries> {
     })
 }
 
-pub(super) fn warnings(report: &LagReport) -> Vec<String> {
-    let all = report.losses().warnings();
+pub(super) fn warnings(report: &LagReport, holds: Vec<HoldWarning>) -> Vec<String> {
+    let all = LossReport { holds, ..report.losses() }.warnings();
     let mut warnings: Vec<_> = all.iter().take(WARNINGS_MAX).map(ToString::to_string).collect();
     if all.len() > WARNINGS_MAX {
         let count = all.len();

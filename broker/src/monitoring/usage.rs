@@ -23,14 +23,16 @@ struct DiskFigures {
     dir: String,
     size_bytes: u64,
     free_bytes: u64,
+    expendable_bytes: u64,
 }
 
 impl UsageFigures {
     pub(crate) fn of(parts: &Parts) -> Self {
         let disks = parts.replicas.logs().dirs().iter().filter_map(|dir| {
             let (size_bytes, free_bytes) = dir.volume_bytes()?;
+            let expendable_bytes = parts.retention.expendable_bytes(dir.path());
             let dir = dir.path().display().to_string();
-            Some(DiskFigures { dir, size_bytes, free_bytes })
+            Some(DiskFigures { dir, size_bytes, free_bytes, expendable_bytes })
         });
         let metrics = &parts.metrics;
         Self { topics: metrics.topics.all(), errors: metrics.errors(), disks: disks.collect() }
@@ -58,9 +60,12 @@ impl UsageFigures {
             family.encode_family(&labels)?.encode_counter::<NoLabelSet, _, u64>(count, None)?;
         }
         type DiskFigure = fn(&DiskFigures) -> u64;
-        let by_dir: [(&str, &str, DiskFigure); 2] = [
+        let by_dir: [(&str, &str, DiskFigure); 3] = [
             ("disk_size_bytes", "Size of the log directory's file system", |d| d.size_bytes),
             ("disk_free_bytes", "Free space for the log directory", |d| d.free_bytes),
+            ("disk_expendable_bytes", "Bytes that retention.min.ms lets a short disk free", |d| {
+                d.expendable_bytes
+            }),
         ];
         for (name, help, figure) in by_dir {
             let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;

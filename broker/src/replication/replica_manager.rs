@@ -440,6 +440,7 @@ impl ReplicaManager {
             log.set_config(Arc::new(LogConfig {
                 cleanup_delete: false,
                 cleanup_compact: false,
+                retention_min_ms: -1,
                 ..config
             }));
         }

@@ -9,6 +9,7 @@ pub(crate) mod local_tier;
 mod reads;
 pub(crate) mod remote;
 pub(crate) mod remote_part;
+pub(crate) mod retention;
 pub(super) mod stalls;
 mod start;
 mod start_history;
@@ -22,7 +23,6 @@ use ottla_common::clock::wall_time_ms;
 use ottla_common::cluster_tree::RemoteLog;
 use ottla_common::types::{TopicId, TopicPartition};
 use ottla_metadata::config::topic::TieringConfig;
-use ottla_retention::choice::RetentionLimits;
 use ottla_retention::start_history::StartHistory;
 use ottla_storage::dir::log_dirs::LogDir;
 use ottla_storage::error::StorageError;
@@ -53,8 +53,7 @@ pub struct UnifiedLog {
     requested_start: AtomicI64,
     cut: Mutex<Option<MirrorCut>>,
     start_history: Mutex<StartHistory>,
-    /// See [`UnifiedLog::set_remote_risk`].
-    remote_risk: AtomicI64,
+    retention: Mutex<retention::RetentionState>,
 }
 
 /// Where a mirror has cut its log, and in which leader epoch.
@@ -98,7 +97,7 @@ impl UnifiedLog {
             requested_start: AtomicI64::new(0),
             cut: Mutex::default(),
             start_history: Mutex::default(),
-            remote_risk: AtomicI64::new(0),
+            retention: Mutex::default(),
         }
     }
 
@@ -162,11 +161,6 @@ impl UnifiedLog {
 
     pub fn config(&self) -> Arc<LogConfig> {
         self.local().config()
-    }
-
-    /// The limits that a leader would apply now, to both tiers together.
-    pub(crate) fn retention_limits(&self) -> RetentionLimits {
-        self.local().retention_limits(self.logs.clock().is_trusted())
     }
 
     /// The offset of the next record.

@@ -41,9 +41,15 @@ impl<'a> RetentionWarning<'a> {
         if !config.cleanup_delete {
             return None;
         }
-        let retention_ms = config.retention_ms;
-        if (0..=waiting.delay_max_ms).contains(&retention_ms) {
-            return Some(format!("their delay exceeds retention.ms ({retention_ms}); raise that"));
+        let is_named =
+            config.retention_groups.iter().any(|named| **named == *self.leader.key.group_id);
+        let ages =
+            [("retention.ms", config.retention_ms), ("retention.min.ms", config.retention_min_ms)];
+        let exceeded = ages.into_iter().find(|(_, ms)| (0..=waiting.delay_max_ms).contains(ms));
+        if let Some((key, ms)) = exceeded.filter(|_| !is_named) {
+            return Some(format!(
+                "their delay exceeds {key} ({ms}); raise that, or add the group to retention.groups"
+            ));
         }
         let retention_bytes = u64::try_from(config.retention_bytes).ok()?;
         let size =

@@ -17,7 +17,7 @@ use ottla_common::clock::{monotonic_ms, wall_time_ms};
 use ottla_common::tasks;
 use ottla_common::types::Uuid;
 use ottla_metadata::config::restored::data_settings;
-use ottla_storage::log::tier::RetentionLimits;
+use ottla_retention::choice::RetentionLimits;
 use parking_lot::Mutex;
 use tokio::time::MissedTickBehavior;
 use tokio_util::task::AbortOnDropHandle;

@@ -7,8 +7,8 @@ use std::time::Duration;
 use ottla_bucket::error::BucketError;
 use ottla_bucket::verify::check_present;
 use ottla_common::{panics, tasks};
+use ottla_retention::choice::RetentionLimits;
 use ottla_storage::dir::log_dirs::LogDir;
-use ottla_storage::log::tier::RetentionLimits;
 
 use super::service::Service;
 use crate::replication::partition::Partition;
@@ -40,7 +40,9 @@ pub(super) async fn watch_disks(service: Arc<Service>) {
 
 fn lacks_room(service: &Service, partition: &Partition) -> bool {
     let dir = partition.log().figures().dir;
-    dir.space().is_short() || service.nearly_full.lock().iter().any(|path| path == dir.path())
+    partition.log().is_eviction_requested()
+        || dir.space().is_short()
+        || service.nearly_full.lock().iter().any(|path| path == dir.path())
 }
 
 pub(super) fn is_urgent(service: &Service, partition: &Partition) -> bool {
@@ -53,7 +55,7 @@ pub(super) fn is_urgent(service: &Service, partition: &Partition) -> bool {
 pub(super) fn local_limits(service: &Service, partition: &Partition) -> RetentionLimits {
     if lacks_room(service, partition) {
         // Evicting early is better than refusing records.
-        return RetentionLimits { max_age_ms: None, max_bytes: Some(0), is_local: true };
+        return RetentionLimits { max_bytes: Some(0), is_local: true, ..Default::default() };
     }
     let tiering = partition.log().tiering();
     let limits = service.limits(tiering.local_retention_ms, tiering.local_retention_bytes);

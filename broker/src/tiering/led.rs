@@ -11,11 +11,12 @@ use ottla_bucket::store::Call;
 use ottla_common::cluster_tree::RemoteLog;
 use ottla_common::tasks;
 use ottla_protocol::error_code::ErrorCode;
+use ottla_retention::choice::RetentionLimits;
 use ottla_retention::limits::RISK_PERCENT;
-use ottla_storage::log::tier::RetentionLimits;
 
 use super::pointers::Pointers;
 use crate::replication::partition::{Isolation, Partition, ReadRequest, Reader};
+use crate::replication::unified_log::retention::RemoteRisk;
 
 pub(super) struct Led<'a> {
     pub partition: &'a Arc<Partition>,
@@ -28,10 +29,16 @@ pub(super) struct Led<'a> {
 }
 
 impl Led<'_> {
-    /// The offset before which retention will soon delete the manifest's records.
-    pub(super) fn at_risk_before(&self, manifest: &Manifest, now_ms: i64) -> i64 {
-        let limits = self.retention.percent(RISK_PERCENT);
-        rules::retained_from(manifest, self.bytes_from(manifest.end_offset), limits, now_ms)
+    /// How far retention is from the manifest's records.
+    pub(super) fn risk(&self, manifest: &Manifest, now_ms: i64) -> RemoteRisk {
+        let local_bytes = self.bytes_from(manifest.end_offset);
+        let start = |limits| rules::retained_from(manifest, local_bytes, limits, now_ms);
+        let soon = self.retention.percent(RISK_PERCENT);
+        RemoteRisk {
+            before: start(soon.without_groups()),
+            named_before: start(soon.size_only()),
+            concerns_groups_before: start(self.retention.concerning_groups()),
+        }
     }
 
     /// Only an unclean election cuts committed records from a follower's log.

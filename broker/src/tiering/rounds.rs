@@ -320,7 +320,7 @@ impl Job {
         let Some(committed) = archiver.committed() else { return Ok(has_more) };
         partition.remote_part().note_manifest(committed);
         if partition.log().starts_in_bucket() {
-            partition.log().set_remote_risk(led.at_risk_before(&committed.manifest, wall_ms));
+            partition.log().set_remote_risk(led.risk(&committed.manifest, wall_ms));
         }
         match partition
             .log()

@@ -13,7 +13,7 @@ use ottla_common::shutdown::Shutdown;
 use ottla_common::types::{BrokerId, TRANSACTION_STATE, Uuid};
 use ottla_metadata::config::broker::BucketConfig;
 use ottla_metadata::dynamic_config::DynamicConfig;
-use ottla_storage::log::tier::RetentionLimits;
+use ottla_retention::choice::RetentionLimits;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 use tracing::{info, warn};
@@ -125,7 +125,7 @@ impl Service {
         RetentionLimits {
             max_age_ms: by_age.then_some(retention_ms),
             max_bytes: u64::try_from(retention_bytes).ok(),
-            is_local: false,
+            ..RetentionLimits::default()
         }
     }
 

@@ -48,6 +48,7 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use ottla_common::types::{TopicId, TopicPartition};
 use ottla_protocol::wire::FileRegion;
+use ottla_retention::holds::Holds;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::error::{AppendError, StorageError};
@@ -114,6 +115,7 @@ pub struct Log {
     written_start: WrittenStart,
     /// The leader decides what retention deletes.
     is_follower: AtomicBool,
+    holds: Mutex<Holds>,
     /// See [`Log::is_evicted`].
     is_evicted: AtomicBool,
     losses: Losses,
@@ -157,6 +159,7 @@ impl Log {
             cleaning: CleaningState::default(),
             written_start: WrittenStart::default(),
             is_follower: AtomicBool::new(false),
+            holds: Mutex::default(),
             is_evicted,
             losses: loaded.losses,
             obstacles: Mutex::default(),

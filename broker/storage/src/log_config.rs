@@ -23,6 +23,10 @@ pub struct LogConfig {
     pub retention_ms: i64,
     /// The oldest segments are deleted as long as the rest is at least this large; -1 for never.
     pub retention_bytes: i64,
+    /// Only `retention_bytes` deletes what one of these groups still needs.
+    pub retention_groups: Vec<String>,
+    /// Older segments may go early when a disk is short; -1 for never.
+    pub retention_min_ms: i64,
     /// Whether `cleanup.policy` has `delete`.
     pub cleanup_delete: bool,
     /// Whether `cleanup.policy` has `compact`.
@@ -73,6 +77,8 @@ impl Default for LogConfig {
             index_interval_bytes: 4096,
             retention_ms: 7 * DAY_MS,
             retention_bytes: -1,
+            retention_groups: Vec::new(),
+            retention_min_ms: -1,
             cleanup_delete: true,
             cleanup_compact: false,
             min_cleanable_dirty_ratio: 0.5,
@@ -98,6 +104,16 @@ impl Default for LogConfig {
 }
 
 impl LogConfig {
+    /// Whether a short disk may delete segments early.
+    pub fn has_min_age(&self) -> bool {
+        self.cleanup_delete && self.retention_min_ms >= 0
+    }
+
+    /// The groups for which retention waits.
+    pub fn named_groups(&self) -> &[String] {
+        if self.cleanup_delete { &self.retention_groups } else { &[] }
+    }
+
     /// When a segment is closed: after `segment.ms`, but early enough for `max.compaction.lag.ms`,
     /// since only closed segments are compacted.
     pub(crate) fn segment_age_max_ms(&self) -> i64 {

@@ -226,6 +226,8 @@ mod tests {
             ("retention.ms", "7d", "604800000"),
             ("retention.ms", "-1", "-1"),
             ("retention.ms", "6m", "360000"),
+            ("retention.min.ms", "6h", "21600000"),
+            ("retention.groups", "1st,audit", "1st,audit"),
             ("retention.bytes", "2M", "2097152"),
             ("log.retention.hours", "2d", "48"),
             ("segment.bytes", "2MB", "2097152"),

@@ -23,7 +23,7 @@ pub struct HistoryQuery {
     pub replicas_only: bool,
     /// Has the broker ask the coordinators how they are, which may take seconds.
     pub coordinators: bool,
-    /// Asks for the losses of all groups that the broker coordinates.
+    /// Asks for the losses of all groups that the broker coordinates, and for all its holds.
     pub losses: bool,
     /// Has the broker check its groups first, which may take seconds.
     pub refreshes_losses: bool,
@@ -243,9 +243,13 @@ pub struct DirReport {
     /// How long syncs take, if they have been slow for a while.
     pub slow_sync_ms: Option<u64>,
     pub trash_bytes: u64,
+    /// Records older than their topics' `retention.min.ms`, which go if the disk runs short.
+    pub expendable_bytes: u64,
     /// The net growth of its logs, and for how long that was measured.
     pub growth_bytes_per_second: i64,
     pub growth_span_ms: u64,
+    /// The part of that growth in topics with `retention.min.ms`.
+    pub floor_growth_bytes_per_second: i64,
     /// The topics that grow fastest, with their bytes per second.
     pub growing: Vec<(String, i64)>,
 }

@@ -53,7 +53,8 @@ impl SurveyedBroker {
 pub struct Disk {
     pub log_dir: String,
     pub total_bytes: i64,
-    /// Includes the spare copies in the trash, which the broker deletes when it needs the space.
+    /// Includes what the broker deletes when it needs the space: spare copies in the trash, and
+    /// records beyond `retention.min.ms`.
     pub free_bytes: i64,
     /// The size of the replicas on it.
     pub log_bytes: i64,

@@ -80,6 +80,7 @@ impl HealthProblem {
             Self::CoordinatorsUnknown => "coordinators_unknown",
             Self::Retention(LossWarning::Lost { .. }) => "group_lost_records",
             Self::Retention(LossWarning::AtRisk { .. }) => "group_at_risk",
+            Self::Retention(LossWarning::Held(_)) => "retention_held",
             Self::LossesUnknown => "losses_unknown",
         }
     }
@@ -275,7 +276,8 @@ pub async fn coordinator_problems(admin: &Admin) -> Vec<HealthProblem> {
     }
 }
 
-/// The groups that retention has passed or is about to. They are no reason not to stop a broker.
+/// The groups that retention has passed, is about to pass, or waits for. They are no reason not to
+/// stop a broker.
 pub async fn group_warnings(admin: &Admin) -> Vec<HealthProblem> {
     let began = Instant::now();
     let mut losses = Losses::read(admin, &[], Freshness::New).await;

@@ -84,7 +84,7 @@ impl Lags {
                 time_limit,
             )
         };
-        let (Listing { offsets: ends, failures }, Listing { offsets: starts, .. }) =
+        let (Listing { offsets: ends, failures, .. }, Listing { offsets: starts, .. }) =
             tokio::join!(list(LATEST_TIMESTAMP), list(EARLIEST_TIMESTAMP));
         let first_unread = |name: &TopicPartition, committed: i64| {
             starts.get(name).map_or(committed, |start| committed.max(*start))

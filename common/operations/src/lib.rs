@@ -27,6 +27,7 @@ pub mod record_offsets;
 pub mod record_text;
 pub mod registry;
 pub mod replication_factor;
+pub mod retained;
 pub mod scrub;
 pub mod search;
 pub mod size_limit;

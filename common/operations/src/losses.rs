@@ -59,6 +59,7 @@ impl Losses {
             let found = found.unwrap_or_default();
             all.report.is_complete &= found.is_complete;
             all.report.groups.extend(found.groups);
+            all.report.holds.extend(found.holds);
         }
         // Two brokers may report a group while it moves.
         let order = |loss: &GroupLoss| (loss.reported_ago_ms.is_none(), loss.unchecked.len());

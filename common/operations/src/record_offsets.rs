@@ -34,6 +34,8 @@ const SCAN_FETCH_BYTES: i32 = 1 << 20;
 #[derive(Debug, Default)]
 pub struct Listing {
     pub offsets: BTreeMap<TopicPartition, i64>,
+    /// Of the records at those offsets, if the request was for a timestamp.
+    pub timestamps_ms: BTreeMap<TopicPartition, i64>,
     pub failures: Vec<(TopicPartition, ClientError)>,
 }
 
@@ -56,7 +58,13 @@ pub async fn list(
         wanted.clear();
         for (name, answer) in answers {
             match answer {
-                Ok(listed) => listing.offsets.extend(listed.offset.map(|offset| (name, offset))),
+                Ok(listed) => {
+                    let Some(offset) = listed.offset else { continue };
+                    if listed.timestamp_ms >= 0 {
+                        listing.timestamps_ms.insert(name.clone(), listed.timestamp_ms);
+                    }
+                    listing.offsets.insert(name, offset);
+                }
                 Err(error) if error.code().is_some() && error.is_retriable() && pause.is_some() => {
                     wanted.push(name);
                 }

@@ -29,6 +29,8 @@ pub const COPIED_BATCHES_TAG: u32 = 10_006;
 pub const SCRUB_TAG: u32 = 10_007;
 pub const MOVES_TAG: u32 = 10_008;
 pub const LAG_TAG: u32 = 10_009;
+pub const HOLDS_TAG: u32 = 10_011;
+pub const RELIEF_TAG: u32 = 10_012;
 pub const HISTORY_TAG: u32 = 10_020;
 pub const ROLES_TAG: u32 = 10_048;
 pub const REGISTRY_LOG_TAG: u32 = 10_081;
@@ -37,7 +39,8 @@ pub const MIRROR_PEER_TAG: u32 = 10_201;
 pub const BUCKET_TAG: u32 = 10_470;
 
 // DescribeLogDirs response.
-/// In each directory, for brokers: the bytes of spare copies and removed files, as a `u64`.
+/// In each directory, for brokers: the bytes of spare copies, removed files and segments that may
+/// go early, as a `u64`.
 pub const SPARE_BYTES_TAG: u32 = 10_000;
 
 // DeleteTopics.
@@ -112,6 +115,10 @@ pub enum OwnRequest {
     Moves,
     /// `Probe`s and `ProbeAnswer`s: a group coordinator asks where partitions start and end.
     Lag,
+    /// `Question`s and `Answer`s: a replica asks where the groups in `retention.groups` stand.
+    Holds,
+    /// `ReliefRequest` and `Refused`: a follower with a short disk asks its leader to delete early.
+    Relief,
     /// `HistoryQuery` and `HistoryReport`. The report has only what the client may describe.
     History,
     /// Empty, and `TrafficReport`. Needs Describe on the cluster.
@@ -137,7 +144,7 @@ enum Sender {
 
 /// The request, its carrier, its tag and its sender. If a carrier has several of these tags, the
 /// first row counts.
-const OWN_REQUESTS: [(OwnRequest, ApiKey, u32, Sender); 15] = [
+const OWN_REQUESTS: [(OwnRequest, ApiKey, u32, Sender); 17] = [
     (OwnRequest::Mirror, ApiKey::DescribeCluster, MIRROR_TAG, Sender::Anyone),
     (OwnRequest::MirrorPeer, ApiKey::DescribeCluster, MIRROR_PEER_TAG, Sender::Broker),
     (OwnRequest::RegistryLog, ApiKey::DescribeCluster, REGISTRY_LOG_TAG, Sender::Broker),
@@ -147,6 +154,8 @@ const OWN_REQUESTS: [(OwnRequest, ApiKey, u32, Sender); 15] = [
     (OwnRequest::Scrub, ApiKey::DescribeCluster, SCRUB_TAG, Sender::Anyone),
     (OwnRequest::Moves, ApiKey::DescribeCluster, MOVES_TAG, Sender::Anyone),
     (OwnRequest::Lag, ApiKey::DescribeCluster, LAG_TAG, Sender::Broker),
+    (OwnRequest::Holds, ApiKey::DescribeCluster, HOLDS_TAG, Sender::Broker),
+    (OwnRequest::Relief, ApiKey::DescribeCluster, RELIEF_TAG, Sender::Broker),
     (OwnRequest::History, ApiKey::DescribeCluster, HISTORY_TAG, Sender::Anyone),
     (OwnRequest::Traffic, ApiKey::DescribeCluster, TRAFFIC_TAG, Sender::Anyone),
     (OwnRequest::Roles, ApiKey::DescribeCluster, ROLES_TAG, Sender::Anyone),

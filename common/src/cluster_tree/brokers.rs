@@ -61,6 +61,8 @@ pub struct BrokerRegistration {
     /// Whether it throttles the moves in [`MovePlans`](super::MovePlans), and as a leader lets a
     /// new replica join only with the uncommitted records.
     pub knows_moves: bool,
+    /// Whether it obeys `retention.groups` and `retention.min.ms`.
+    pub knows_holds: bool,
     pub log_dirs: RegisteredLogDirs,
     /// Whether it has a bucket. A broker without one cannot serve evicted records.
     pub has_bucket: bool,
@@ -138,6 +140,8 @@ struct BrokerJson {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     knows_moves: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    knows_holds: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     has_bucket: bool,
     #[serde(default, skip_serializing_if = "RegisteredLogDirs::is_empty")]
     log_dirs: RegisteredLogDirs,
@@ -180,6 +184,7 @@ impl BrokerRegistration {
             keeps_outcomes: self.keeps_outcomes,
             watches_disks: self.watches_disks,
             knows_moves: self.knows_moves,
+            knows_holds: self.knows_holds,
             has_bucket: self.has_bucket,
             log_dirs: self.log_dirs.clone(),
         })
@@ -207,6 +212,7 @@ impl BrokerRegistration {
             keeps_outcomes: json.keeps_outcomes,
             watches_disks: json.watches_disks,
             knows_moves: json.knows_moves,
+            knows_holds: json.knows_holds,
             has_bucket: json.has_bucket,
             log_dirs: json.log_dirs,
         })

@@ -20,6 +20,7 @@ fn a_broker_registration_has_kafkas_json() {
         keeps_outcomes: false,
         watches_disks: false,
         knows_moves: false,
+        knows_holds: false,
         has_bucket: false,
         log_dirs: RegisteredLogDirs::default(),
         endpoints: vec![

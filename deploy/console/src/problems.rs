@@ -175,11 +175,17 @@ fn of_connect(view: &ConnectView) -> Vec<Problem> {
 }
 
 fn of_retention(warning: &LossWarning) -> Problem {
+    let sentence = crate::text::sentence(&warning.to_string());
     let (group, title) = match warning {
         LossWarning::Lost { group, .. } => (group, "Records lost"),
         LossWarning::AtRisk { group, .. } => (group, "Records at risk"),
+        // The group may not exist, and then has no page.
+        LossWarning::Held(hold) => {
+            let subject = Subject::Topic(hold.topic.clone());
+            let problem = certain(subject, false, "Retention held back", sentence);
+            return Problem { page: Some(links::topic(&hold.topic)), ..problem };
+        }
     };
-    let sentence = crate::text::sentence(&warning.to_string());
     let problem = certain(Subject::Group(group.clone()), false, title, sentence);
     Problem { page: Some(links::group(group)), ..problem }
 }

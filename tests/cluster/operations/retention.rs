@@ -1,5 +1,7 @@
 //! Lag and loss are seen although the groups' coordinator has no replica of their partition.
 
+mod named_groups;
+
 use std::process::Output;
 use std::time::{Duration, Instant};
 
@@ -24,7 +26,7 @@ use tokio::process::Command;
 
 const TIMEOUT: Duration = Duration::from_secs(90);
 
-const PROPERTIES: [(&str, &str); 8] = [
+const PROPERTIES: [(&str, &str); 9] = [
     ("http.listen", "127.0.0.1:0"),
     ("log.retention.check.interval.ms", "100"),
     ("offsets.topic.num.partitions", "1"),
@@ -32,6 +34,7 @@ const PROPERTIES: [(&str, &str); 8] = [
     ("share.coordinator.state.topic.num.partitions", "1"),
     ("share.coordinator.state.topic.replication.factor", "1"),
     ("share.coordinator.state.topic.min.isr", "1"),
+    ("group.initial.rebalance.delay.ms", "0"),
     ("group.share.assignment.interval.ms", "0"),
 ];
 
@@ -114,7 +117,11 @@ impl Site {
 
     /// A page of the groups' coordinator.
     async fn page(&self, path: &str) -> String {
-        let address = self.brokers.broker(self.coordinator).http_address.unwrap();
+        self.page_of(self.coordinator, path).await
+    }
+
+    async fn page_of(&self, broker: i32, path: &str) -> String {
+        let address = self.brokers.broker(broker).http_address.unwrap();
         let (mut stream, mut page) = (TcpStream::connect(address).await.unwrap(), String::new());
         let request = format!("GET {path} HTTP/1.1\r\nHost: x\r\n\r\n");
         stream.write_all(request.as_bytes()).await.unwrap();

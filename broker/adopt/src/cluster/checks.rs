@@ -9,6 +9,9 @@ use ottla_metadata::config::dynamic::{BrokerScope, replace_broker};
 use ottla_metadata::config::portability::{
     TopicConfigFit, is_unknown_to_kafka, is_usable_group_config, topic_config_fit,
 };
+use ottla_metadata::config::retention::{
+    LOG_RETENTION_GROUPS, RETENTION_GROUPS, group_ids, is_switched_on,
+};
 use ottla_metadata::features::{
     FEATURES, GROUP_VERSION, SHARE_VERSION, STREAMS_VERSION, TRANSACTION_VERSION,
 };
@@ -111,6 +114,7 @@ impl Cluster {
             "There, such an Allow gives no right, and such a Deny forbids nothing. Give their \
              users ACLs of their own before clients reach Kafka",
         );
+        self.replace_holds(findings);
         let (mut dropped, mut delaying) = (Vec::new(), Vec::new());
         for (path, configs) in &mut self.configs {
             let Some(TreePath::Config { kind, name }) = TreePath::parse(path) else { continue };
@@ -152,6 +156,30 @@ impl Cluster {
             }
             partition.leader_epoch = partition.leader_epoch.saturating_add(1);
         }
+    }
+
+    /// Kafka waits for no group, and would at once delete what only `retention.groups` has kept.
+    fn replace_holds(&mut self, findings: &mut Findings) {
+        let mut held = Vec::new();
+        for (path, configs) in &mut self.configs {
+            let Some(TreePath::Config { kind, name }) = TreePath::parse(path) else { continue };
+            if kind == ConfigKind::Topics && is_switched_on(configs, RETENTION_GROUPS) {
+                configs.insert("retention.ms".to_owned(), "-1".to_owned());
+                held.push(name);
+            } else if let Some(groups) = configs.get(LOG_RETENTION_GROUPS) {
+                refuse_default_hold(
+                    &format!("the dynamic configs of broker {name}"),
+                    groups,
+                    findings,
+                );
+            }
+        }
+        findings.warning_of(
+            "Kafka does not wait for the retention.groups of these topics",
+            &held,
+            "They get retention.ms=-1, so only retention.bytes limits them. Set a time again once \
+             their groups have caught up",
+        );
     }
 
     /// KRaft does not start with a record that is newer than its `metadata.version`.
@@ -204,6 +232,16 @@ pub(crate) fn refuse_escaped_acls(znodes: &Znodes, findings: &mut Findings) {
         "Kafka and Ottla read the names of these ACLs differently",
         &znodes.keys().filter(is_escaped).cloned().collect::<Vec<_>>(),
         RENAME_FIRST,
+    );
+}
+
+/// `groups` is the value of `log.retention.groups` in `place`.
+pub(crate) fn refuse_default_hold(place: &str, groups: &str, findings: &mut Findings) {
+    findings.problem_of(
+        &format!("Kafka ignores {LOG_RETENTION_GROUPS} in {place}, and would not wait for"),
+        &group_ids(groups).map(str::to_owned).collect::<Vec<_>>(),
+        "Start the brokers, set retention.groups on the topics that these groups read, and only \
+         then remove the default",
     );
 }
 

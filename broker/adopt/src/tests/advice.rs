@@ -51,6 +51,23 @@ fn the_nearest_valid_value_keeps_a_topics_records() {
 }
 
 #[test]
+fn a_default_hold_moves_to_the_topics_whose_records_kafka_then_keeps() {
+    let back = |cluster: &mut Cluster| {
+        let mut findings = Findings::default();
+        cluster.fit_to_kafka(&mut findings);
+        findings
+    };
+    let mut by_default = configured("/config/brokers/<default>", &[("log.retention.groups", "a")]);
+    assert!(back(&mut by_default).problems.concat().contains("set retention.groups on the topics"));
+    let limit = ("retention.bytes", "9");
+    let mut held =
+        configured(TOPIC, &[("retention.groups", "a"), ("retention.min.ms", "5"), limit]);
+    let findings = back(&mut held);
+    assert!(findings.problems.is_empty() && findings.warnings.concat().contains("retention.ms=-1"));
+    assert_eq!(held.configs, configured(TOPIC, &[("retention.ms", "-1"), limit]).configs);
+}
+
+#[test]
 fn a_damaged_config_is_to_be_corrected() {
     let read = |text: &str| {
         let (znodes, mut findings) =

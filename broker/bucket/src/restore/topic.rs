@@ -14,6 +14,7 @@ use ottla_common::placement::{PlacementRequest, ReplicaCandidate, place};
 use ottla_common::topic_name::check_topic_name;
 use ottla_common::types::{TopicId, Uuid, is_internal_name};
 use ottla_metadata::config::Overrides;
+use ottla_metadata::config::retention::is_hold_or_floor;
 use ottla_metadata::image::MetadataImage;
 use serde::Serialize;
 
@@ -153,6 +154,8 @@ pub async fn restore(
     }
     let mut configs = source.configs;
     configs.retain(|key, _| !key.ends_with(".throttled.replicas"));
+    // No group has offsets in the copy, and a floor would delete what was just restored.
+    configs.retain(|key, _| !is_hold_or_floor(key));
     // The oldest records of a topic are always about to expire.
     if configs.get("cleanup.policy").is_none_or(|policy| policy != "compact")
         && configs.insert("retention.ms".into(), "-1".into()).is_none_or(|before| before != "-1")

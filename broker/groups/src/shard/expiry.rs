@@ -90,9 +90,14 @@ impl GroupShard {
         for (topic, partitions) in topics {
             // Nobody may be able to consume a topic, and so to commit, while its znodes are wrong.
             let is_suspended = image.flaws.affect(topic) || image.is_topic_missing(topic);
-            let is_subscribed = is_suspended || group.is_subscribed(topic);
+            let is_named = || {
+                self.dynamic
+                    .as_ref()
+                    .is_some_and(|dynamic| dynamic.is_retained_for(&image, topic, id))
+            };
+            let is_kept = is_suspended || group.is_subscribed(topic) || is_named();
             for (partition, offset) in partitions {
-                let is_needed = is_subscribed || self.offsets.is_pending(id, topic, *partition);
+                let is_needed = is_kept || self.offsets.is_pending(id, topic, *partition);
                 if is_needed || !is_expired(offset) {
                     are_all_expired = false;
                 } else {

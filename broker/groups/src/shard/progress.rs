@@ -66,6 +66,24 @@ impl GroupShard {
         }
         all
     }
+
+    /// The group's committed offset in each partition, without those of open transactions. `None`
+    /// for a share group.
+    pub fn offsets_in(
+        &self,
+        group: &str,
+        partitions: &[(TopicId, i32)],
+        image: &MetadataImage,
+    ) -> Option<Vec<Option<i64>>> {
+        if matches!(self.groups.get(group), Some(Group::Share(_))) {
+            return None;
+        }
+        let offset = |&(topic_id, number): &(TopicId, i32)| {
+            let committed = self.offsets.get(group, &image.topic_by_id(topic_id)?.name, number)?;
+            (!committed.is_of_another(topic_id)).then_some(committed.offset)
+        };
+        Some(partitions.iter().map(offset).collect())
+    }
 }
 
 fn members(group: &Group, topic: &str) -> Members {

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 
 use super::keys::{self, ConfigKey, ConfigType, Origin, Update};
-use super::{BrokerLayers, ConfigSource, Overrides, topic_value};
+use super::{BrokerLayers, ConfigSource, Overrides, retention, topic_value};
 
 /// A config in a DescribeConfigs response.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,7 +48,11 @@ pub struct Synonym {
 /// All configs of a topic, sorted by name.
 pub fn describe_topic(topic: &Overrides, layers: &BrokerLayers<'_>) -> Vec<ConfigEntry> {
     let mut keys: Vec<_> = keys::topic_keys()
-        .filter(|key| key.is_always_listed() || topic.contains_key(key.name))
+        .filter(|key| {
+            key.is_always_listed()
+                || topic.contains_key(key.name)
+                || retention::applies(key.name, topic, layers)
+        })
         .collect();
     keys.sort_unstable_by_key(|key| key.name);
     keys.into_iter().map(|key| describe_topic_key(key, topic, layers)).collect()

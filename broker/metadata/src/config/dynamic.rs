@@ -11,6 +11,7 @@ use super::broker::parse_ip_overrides;
 use super::client_metrics;
 use super::group_bounds::check_group;
 use super::keys::{self, ConfigKey, ConfigType, Origin, Update, Value};
+use super::retention::{RETENTION_GROUPS, broker_default};
 use super::{BrokerLayers, Overrides, topic_value};
 
 mod reconfiguration;
@@ -69,7 +70,13 @@ pub fn alter_topic(
     changes: &[Alteration],
     layers: &BrokerLayers<'_>,
 ) -> Result<Overrides, Refusal> {
-    let next = apply(current, changes, keys::topic_key)?;
+    let mut base = current.clone();
+    // Adding or removing one group must not end the hold of the inherited ones.
+    if changes.iter().any(|change| change.name == RETENTION_GROUPS) {
+        let inherited = || broker_default(RETENTION_GROUPS, layers);
+        base.entry(RETENTION_GROUPS.to_owned()).or_insert_with(inherited);
+    }
+    let next = apply(&base, changes, keys::topic_key)?;
     check_topic(&next, layers)?;
     Ok(next)
 }

@@ -29,6 +29,7 @@ mod value;
 pub(crate) use effect::Effect;
 pub use offset_reset::OffsetReset;
 pub(crate) use value::Value;
+pub use value::group_ids;
 
 /// The type of a config, with its code in DescribeConfigs (KIP-569).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,6 +92,8 @@ pub enum Valid {
     OffsetReset,
     /// Empty, or a topic name that does not start with `__`.
     DeadLetterTopic,
+    /// A short list of group IDs. Empty and repeated items are dropped.
+    GroupIds,
 }
 
 /// Whether a broker config can change at run time, and for which brokers (KIP-226).
@@ -195,9 +198,10 @@ pub(crate) const SECTIONS: [(&str, &[ConfigKey]); 13] = [
     ("Rarely set", internal::INTERNAL),
 ];
 
-const TOPIC_TABLES: [&[ConfigKey]; 6] = [
+const TOPIC_TABLES: [&[ConfigKey]; 7] = [
     topic::TOPIC,
     topic::TOPIC_OWN,
+    topic::TOPIC_RETENTION,
     topic::TOPIC_SEARCH,
     bucket::TOPIC_BUCKET,
     topic::TOPIC_INTERNAL,
@@ -297,6 +301,8 @@ pub(crate) fn broker_synonyms_of_topic_key(name: &str) -> &'static [&'static str
         "remote.copy.lag.bytes" => &["log.remote.copy.lag.bytes"],
         "remote.copy.lag.ms" => &["log.remote.copy.lag.ms"],
         "retention.bytes" => &["log.retention.bytes"],
+        "retention.groups" => &["log.retention.groups"],
+        "retention.min.ms" => &["log.retention.min.ms"],
         "retention.ms" => broker_synonyms("log.retention.ms"),
         "segment.bytes" => &["log.segment.bytes"],
         "segment.index.bytes" => &["log.index.size.max.bytes"],

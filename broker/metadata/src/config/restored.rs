@@ -15,7 +15,7 @@ const OFFSETS: &str = "offsets.retention.minutes";
 const TRASH: &str = "log.trash.retention.ms";
 
 /// With what stands in for a setting that the backup lacks, if it decides about deletions.
-const KEYS: [(&str, Option<&str>); 13] = [
+const KEYS: [(&str, Option<&str>); 15] = [
     ("acks.all.durability", None),
     ("log.cleaner.delete.retention.ms", None),
     (CLEANER, None),
@@ -24,6 +24,8 @@ const KEYS: [(&str, Option<&str>); 13] = [
     ("log.local.retention.bytes", None),
     ("log.local.retention.ms", None),
     ("log.retention.bytes", Some("-1")),
+    ("log.retention.groups", None),
+    ("log.retention.min.ms", Some("-1")),
     (RETENTION, Some("-1")),
     (TRASH, Some("9223372036854775807")),
     ("min.insync.replicas", None),
@@ -91,6 +93,7 @@ pub fn keep_records(
     let file = settings_of(lost);
     let before = TopicConfig::effective(topic, &BrokerLayers { file: &file, ..*layers });
     let wider = |one: i64, other: i64| if one.min(other) < 0 { -1 } else { one.max(other) };
+    let limits = (config.retention_ms, config.retention_bytes);
     config.cleanup_delete &= before.cleanup_delete;
     if config.cleanup_compact
         && (!before.cleanup_compact || file.get(CLEANER).is_some_and(|is_on| is_on == "false"))
@@ -100,6 +103,15 @@ pub fn keep_records(
     }
     config.retention_ms = wider(config.retention_ms, before.retention_ms);
     config.retention_bytes = wider(config.retention_bytes, before.retention_bytes);
+    // A short disk must not take what the wider limits are to keep.
+    let is_widened = limits != (config.retention_ms, config.retention_bytes);
+    config.retention_min_ms =
+        if is_widened { -1 } else { wider(config.retention_min_ms, before.retention_min_ms) };
+    for group in &before.retention_groups {
+        if !config.retention_groups.contains(group) {
+            config.retention_groups.push(group.clone());
+        }
+    }
     config.delete_retention_ms = config.delete_retention_ms.max(before.delete_retention_ms);
     config.min_compaction_lag_ms = config.min_compaction_lag_ms.max(before.min_compaction_lag_ms);
     config.max_compaction_lag_ms = config.max_compaction_lag_ms.max(config.min_compaction_lag_ms);
@@ -185,5 +197,17 @@ mod tests {
         keep_trash_and_offsets(&mut config, &now.layers(&none, &none), &file);
         assert_eq!(config.logs.log_trash_retention_ms, i64::MAX);
         assert!(config.groups.offsets_retention_minutes > 1 << 30);
+    }
+
+    #[test]
+    fn the_groups_of_both_files_hold_and_a_floor_needs_both() {
+        let none = Overrides::new();
+        let held = |group: &str| format!("log.retention.bytes=5 log.retention.groups={group}");
+        assert_eq!(kept(&none, &held("a"), &lost(&held("b,a"))).retention_groups, ["a", "b"]);
+        let floor = |file: &LostFile| kept(&none, "log.retention.min.ms=5", file).retention_min_ms;
+        assert_eq!(floor(&lost("log.retention.min.ms=6")), 6);
+        assert_eq!(floor(&lost("log.retention.min.ms=6 log.retention.ms=-1")), -1);
+        assert_eq!(floor(&lost("")), -1);
+        assert_eq!(floor(&LostFile { broker_id: 1, settings: None }), -1);
     }
 }

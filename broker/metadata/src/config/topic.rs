@@ -5,7 +5,7 @@ use ottla_protocol::record_batch::TimestampType;
 
 use super::keys::{self, Value};
 use super::typed_values::TypedValues;
-use super::{BrokerLayers, Overrides, topic_value};
+use super::{BrokerLayers, Overrides, own_value, topic_value};
 
 /// When a produce with `acks=all` is acknowledged (`acks.all.durability`). Kafka only has
 /// `PageCache`.
@@ -65,6 +65,10 @@ pub struct TopicConfig {
     pub preallocate: bool,
     /// The size of a partition beyond which its oldest segments are deleted; -1 for no limit.
     pub retention_bytes: i64,
+    /// The groups whose unread records only `retention_bytes` deletes.
+    pub retention_groups: Vec<String>,
+    /// The age from which a short disk may delete segments; -1 for never.
+    pub retention_min_ms: i64,
     /// The age at which segments are deleted; -1 for no limit.
     pub retention_ms: i64,
     /// The maximum size of a segment.
@@ -99,12 +103,13 @@ impl TopicConfig {
     pub fn effective(topic: &Overrides, layers: &BrokerLayers<'_>) -> Self {
         let read = Read { topic, layers };
         let cleanup = read.list("cleanup.policy");
+        let cleanup_delete = cleanup.iter().any(|policy| policy == "delete");
         // As in Kafka, this key for tests overrides segment.bytes and has no minimum.
         let is_internal = read.value("internal.segment.bytes").is_some();
         let segment_bytes =
             read.i32(if is_internal { "internal.segment.bytes" } else { "segment.bytes" });
         Self {
-            cleanup_delete: cleanup.iter().any(|policy| policy == "delete"),
+            cleanup_delete,
             cleanup_compact: cleanup.iter().any(|policy| policy == "compact"),
             compression_gzip_level: read.i32("compression.gzip.level"),
             compression_zstd_level: read.i32("compression.zstd.level"),
@@ -131,6 +136,12 @@ impl TopicConfig {
             min_insync_replicas: read.i32("min.insync.replicas"),
             preallocate: read.boolean("preallocate"),
             retention_bytes: read.i64("retention.bytes"),
+            retention_groups: if cleanup_delete {
+                read.list("retention.groups")
+            } else {
+                Vec::new()
+            },
+            retention_min_ms: if cleanup_delete { read.floor_ms() } else { -1 },
             retention_ms: read.i64("retention.ms"),
             segment_bytes,
             segment_index_bytes: read.i32("segment.index.bytes"),
@@ -178,6 +189,17 @@ impl TypedValues for Read<'_> {
 }
 
 impl Read<'_> {
+    fn floor_ms(&self) -> i64 {
+        // A default must not delete from a topic whose owner has asked to keep it for ever.
+        let is_kept = own_value(self.topic, "retention.ms") == Some(Value::Integer(-1))
+            && own_value(self.topic, "retention.min.ms").is_none();
+        // A short disk evicts the segments of a tiered topic instead.
+        if is_kept || self.boolean("remote.storage.enable") {
+            return -1;
+        }
+        self.i64("retention.min.ms")
+    }
+
     fn tiering(&self) -> TieringConfig {
         let local = |name: &str, total: &str| match self.i64(name) {
             -2 => self.i64(total),

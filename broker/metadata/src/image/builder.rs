@@ -268,6 +268,11 @@ impl ImageBuilder {
         } else {
             self.image.brokers_ignoring_moves.insert(id);
         }
+        if registration.knows_holds {
+            self.image.brokers_ignoring_holds.remove(&id);
+        } else {
+            self.image.brokers_ignoring_holds.insert(id);
+        }
         let broker = BrokerImage {
             id,
             broker_epoch: BrokerEpoch(stat.czxid.0),
@@ -405,6 +410,7 @@ impl ImageBuilder {
                 self.image.brokers_dropping_outcomes.remove(&id);
                 self.image.remote.brokers_without.remove(&id);
                 self.image.brokers_ignoring_moves.remove(&id);
+                self.image.brokers_ignoring_holds.remove(&id);
                 self.image.features.broker_removed(id);
                 self.image.set_membership_support(id, None);
                 self.delta.brokers = true;

@@ -17,6 +17,7 @@ struct World {
     is_evicted: bool,
     history: StartHistory,
     share_group: Option<&'static str>,
+    is_named: bool,
     progress: Progress,
     committed_at_ms: i64,
     /// Offsets with their times.
@@ -42,6 +43,7 @@ impl World {
             is_evicted: false,
             history,
             share_group: None,
+            is_named: false,
             progress: Progress { offset: 10, finished: 0, first, members },
             committed_at_ms: 0,
             commits: Vec::new(),
@@ -80,6 +82,7 @@ impl World {
             commits: &commits,
             stands_since_loss,
             share_group: self.share_group,
+            is_named: self.is_named,
             progress: self.progress,
             log: &LogReport { at_risk_before, at_risk_before_ms, ..log },
             count: self.count.take().or(Some(plain)).filter(|_| !self.is_evicted),
@@ -401,5 +404,25 @@ fn each_offset_that_a_consumer_misses_is_counted_once() {
             }
         }
         assert_eq!((counted, reported), (missed, missed), "seed {seed}");
+    }
+}
+
+#[test]
+fn a_named_group_is_not_at_risk_by_age_and_each_of_its_losses_is_reported() {
+    let mut world = World { is_named: true, ..World::observed(Members::None) };
+    (world.at_risk_before, world.at_risk_before_ms) = (500, Some(1));
+    for _ in 0..10 {
+        assert_eq!(world.round(), NOTHING);
+        assert!(!world.position.is_at_risk());
+    }
+    for start in [110, 210] {
+        world.history.note_trim(world.start..start);
+        world.delete_before(start);
+        assert_eq!(world.round(), NewLoss { trimmed: 100, ..NOTHING });
+        assert_eq!(world.position.reported_at_ms(), Some(world.now_ms));
+    }
+    for start in [310, 410] {
+        world.delete_before(start);
+        assert_eq!(world.round(), NewLoss { expired: 100, reported: 100, trimmed: 0 });
     }
 }

@@ -130,6 +130,7 @@ fn report(context: &Context, query: &HistoryQuery) -> HistoryReport {
         }
         report.warnings = replicas.logs().problems();
         report.warnings.extend(context.parts.problems.sentences());
+        report.warnings.extend(context.parts.retention.problems());
         sample_syncs(&metrics.history, replicas);
         let (syncs, now_ms) = (metrics.history.syncs.lock(), now_ms());
         (report.syncs, report.sync_ms) =
@@ -165,11 +166,14 @@ impl Asker<'_> {
 
     fn losses(&self) -> LossReport {
         let mut losses = self.context.parts.lag.report().losses();
-        losses.groups.retain(|loss| {
-            (self.query.losses || self.query.group.as_ref() == Some(&loss.group))
-                && self.may_describe(Resource::Group(&loss.group))
-                && self.may_describe(Resource::Topic(&loss.topic))
-        });
+        let is_shown = |group: &str, topic: &str| {
+            (self.query.losses || self.query.group.as_deref() == Some(group))
+                && self.may_describe(Resource::Group(group))
+                && self.may_describe(Resource::Topic(topic))
+        };
+        losses.groups.retain(|loss| is_shown(&loss.group, &loss.topic));
+        losses.holds = self.context.parts.retention.hold_warnings();
+        losses.holds.retain(|hold| is_shown(&hold.group, &hold.topic));
         losses
     }
 
@@ -269,6 +273,11 @@ impl Asker<'_> {
         Some(report)
     }
 
+    fn has_floor(&self, topic: &str) -> bool {
+        let Context { image, parts, .. } = self.context;
+        parts.dynamic.topic(image, topic).retention_min_ms >= 0
+    }
+
     fn dir(&self, dir: &LogDir) -> DirReport {
         let (history, now_ms) = (&self.context.parts.metrics.history, now_ms());
         let partitions = self.context.parts.replicas.all();
@@ -291,6 +300,7 @@ impl Asker<'_> {
             .collect();
         growing.sort_by_key(|(_, rate)| std::cmp::Reverse(*rate));
         growing.truncate(GROWING_MAX);
+        let with_floor = topics.iter().filter(|(topic, _)| self.has_floor(topic));
         let (total_bytes, usable_bytes) = dir.volume_bytes_unless_stalled().unzip();
         DirReport {
             path: dir.path().display().to_string(),
@@ -301,8 +311,10 @@ impl Asker<'_> {
             stalled_ms: dir.health().is_stalled().then(|| dir.waiting_ms()),
             slow_sync_ms: dir.health().slow_sync_ms(),
             trash_bytes: dir.trash().size_bytes(),
+            expendable_bytes: self.context.parts.retention.expendable_bytes(dir.path()),
             growth_bytes_per_second: rate(topics.values().sum()),
             growth_span_ms,
+            floor_growth_bytes_per_second: rate(with_floor.map(|(_, bytes)| *bytes).sum()),
             growing,
         }
     }

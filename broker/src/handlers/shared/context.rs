@@ -43,6 +43,8 @@ use crate::replication::background::impairment_watch::OwnImpairments;
 use crate::replication::background::scrub::RequestedScrubs;
 use crate::replication::fetch_sessions::{FetchSessions, SessionLimits};
 use crate::replication::replica_manager::ReplicaManager;
+use crate::retention::RetentionWatch;
+use crate::retention::offsets::GroupOffsets;
 use crate::schemas::Schemas;
 use crate::search::Searches;
 use crate::security::authenticator::Authenticator;
@@ -95,6 +97,7 @@ pub struct Parts {
     pub(crate) pending_repair: PendingRepair,
     pub(crate) impairments: Arc<ArcSwap<OwnImpairments>>,
     pub(crate) lag: Arc<LagWatch>,
+    pub(crate) retention: Arc<RetentionWatch>,
     pub(crate) scrubs: Arc<RequestedScrubs>,
     pub telemetry: ClientTelemetry,
     pub quotas: Arc<Quotas>,
@@ -169,6 +172,8 @@ impl Parts {
         let salt_key =
             image.load().inter_broker_secret.as_ref().map(|secret| secret.salt_key().to_vec());
         let authenticator = Authenticator::new(&config.sasl, salt_key.unwrap_or_default());
+        let offsets =
+            GroupOffsets::new(image.clone(), groups.clone(), services.share.state.clone());
         let metrics = Arc::new(Metrics::default());
         let logins = Logins::new(authenticator, config.broker_id, metrics.clone(), audit.clone());
         Self {
@@ -176,6 +181,7 @@ impl Parts {
             endpoints: services.endpoints,
             logins: Arc::new(logins),
             lag: Arc::new(LagWatch::new(replicas.clone())),
+            retention: Arc::new(RetentionWatch::new(replicas.clone(), offsets)),
             quotas: services.quotas,
             unread: services.unread,
             descriptors: services.descriptors,

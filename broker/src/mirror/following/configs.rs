@@ -10,8 +10,11 @@ use ottla_common::cluster_tree::MirrorLink;
 use ottla_common::mirror::comparison::{Aspect, Mismatch};
 use ottla_metadata::config::Overrides;
 use ottla_metadata::config::describe::describe_topic;
-use ottla_metadata::config::dynamic::{AlterOp, Alteration};
+use ottla_metadata::config::dynamic::{AlterOp, Alteration, Refusal};
 use ottla_metadata::config::portability::in_kafkas_terms;
+use ottla_metadata::config::retention::{
+    RETENTION_GROUPS, RETENTION_MIN_MS, SWITCHED_OFF, adds_groups, broker_default, is_hold_or_floor,
+};
 use ottla_protocol::ErrorCode;
 
 use crate::admin::configs::ConfigChange;
@@ -90,7 +93,7 @@ async fn read(
                     let is_set = entry.source == ConfigSource::DynamicTopic;
                     Some(SourceConfig { key, value, is_set })
                 });
-                topics.push((name.into(), configs.collect()));
+                topics.push((name.into(), with_absent_as_off(configs.collect())));
             }
             Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => {
                 let text = format!("{failed}; the mirror's login needs DescribeConfigs on it");
@@ -104,17 +107,37 @@ async fn read(
     topics
 }
 
+/// A source lists a hold or a floor only where it applies. Elsewhere, this cluster's default must
+/// not apply to the copy either.
+fn with_absent_as_off(mut configs: Vec<SourceConfig>) -> Vec<SourceConfig> {
+    for (key, off) in SWITCHED_OFF {
+        if configs.iter().all(|config| config.key != key) {
+            configs.push(SourceConfig {
+                key: key.to_owned(),
+                value: off.to_owned(),
+                is_set: false,
+            });
+        }
+    }
+    configs
+}
+
 fn defaults(link: &Link) -> Overrides {
     let effective = link.local.dynamic.at(&link.local.image.load());
     let defaults = describe_topic(&Overrides::new(), &effective.layers()).into_iter();
-    defaults.filter_map(|entry| Some((entry.name, entry.value?))).collect()
+    let optional =
+        SWITCHED_OFF.map(|(key, _)| (key.to_owned(), broker_default(key, &effective.layers())));
+    defaults.filter_map(|entry| Some((entry.name, entry.value?))).chain(optional).collect()
 }
 
 /// Whether a value keeps records better than another. False for keys without such an order.
 fn is_safer(key: &str, value: &str, other: &str) -> bool {
+    if key == RETENTION_GROUPS {
+        return adds_groups(value, other);
+    }
     let rank = |text: &str| match key {
         MIN_INSYNC => text.trim().parse().ok(),
-        "retention.ms" | "retention.bytes" => {
+        "retention.ms" | "retention.bytes" | RETENTION_MIN_MS => {
             text.trim().parse().ok().map(|limit: i64| if limit < 0 { i64::MAX } else { limit })
         }
         "unclean.leader.election.enable" => Some(i64::from(text.eq_ignore_ascii_case("false"))),
@@ -138,8 +161,9 @@ fn wanted<'a>(config: &SourceConfig, here: &Here<'a>) -> Wanted<'a> {
         return Wanted::AsItIs;
     }
     if here.own.contains(key) {
-        let is_as_good =
-            effective == value || is_among(&OWN_DEFAULTS) && is_safer(key, effective, value);
+        let is_as_good = effective == value
+            || is_among(&OWN_DEFAULTS) && is_safer(key, effective, value)
+            || is_hold_or_floor(key) && !is_safer(key, value, effective);
         return if is_as_good { Wanted::AsItIs } else { Wanted::Own(effective) };
     }
     let wanted = (*is_set || default != Some(value)).then_some(value);
@@ -177,7 +201,37 @@ fn changes(
         };
         problems.push(Aspect::Configs.different(text).of(topic));
     }
+    let current = link.local.image.load().topic(topic).map(|_| here.overrides);
+    let check = |next: &Overrides| link.local.admin.check_retention(topic, current, next);
+    for (key, refusal) in drop_refused(&mut changes, here.overrides, check) {
+        let text = format!("{key} of topic {topic} is not copied: {}", refusal.message());
+        problems.push(Aspect::Configs.different(text).of(topic));
+    }
     changes
+}
+
+/// The hold and the floor are valid only together with the other configs. Removes their changes
+/// until `check` passes: first the floor's, which without the hold would delete unread records.
+fn drop_refused(
+    changes: &mut NewConfigs,
+    current: &Overrides,
+    check: impl Fn(&Overrides) -> Result<(), Refusal>,
+) -> Vec<(&'static str, Refusal)> {
+    let mut refused = Vec::new();
+    for key in [RETENTION_MIN_MS, RETENTION_GROUPS] {
+        let Some(index) = changes.iter().position(|(name, _)| name == key) else { continue };
+        let mut next = current.clone();
+        for (name, value) in &*changes {
+            match value {
+                Some(value) => next.insert(name.clone(), value.clone()),
+                None => next.remove(name),
+            };
+        }
+        let Err(refusal) = check(&next) else { break };
+        changes.remove(index);
+        refused.push((key, refusal));
+    }
+    refused
 }
 
 /// The overrides of topics that are about to be created. Omits those whose configs are not known.
@@ -306,5 +360,40 @@ mod tests {
         let own = &BTreeSet::from(["retention.ms".to_owned()]);
         let told = Here { own, ..here };
         assert_eq!(wanted(&config("retention.ms", "-1", true), &told), Wanted::Own("8"));
+    }
+
+    #[test]
+    fn a_hold_or_floor_that_the_source_lacks_is_off_in_the_copy() {
+        let (none, own) = (&Overrides::new(), &BTreeSet::new());
+        let off = &overrides(&SWITCHED_OFF);
+        let on = &overrides(&[(RETENTION_GROUPS, "a"), (RETENTION_MIN_MS, "5")]);
+        let absent = with_absent_as_off(Vec::new());
+        for (defaults, keeps_more, expected) in [
+            (off, false, [Wanted::AsItIs, Wanted::AsItIs]),
+            (on, false, [set(""), set("-1")]),
+            (on, true, [Wanted::AsItIs, set("-1")]),
+        ] {
+            let here = Here { defaults, overrides: none, own, keeps_more };
+            let found: Vec<_> = absent.iter().map(|config| wanted(config, &here)).collect();
+            assert_eq!(found, expected);
+        }
+        assert!(is_safer(RETENTION_GROUPS, "a,b", "b") && !is_safer(RETENTION_GROUPS, "b", "a,b"));
+        assert!(is_safer(RETENTION_MIN_MS, "6", "5") && !is_safer(RETENTION_MIN_MS, "6", "-1"));
+    }
+
+    #[test]
+    fn a_hold_is_checked_with_the_other_changes_and_a_floor_is_not_copied_without_it() {
+        let check = |next: &Overrides| {
+            if next.contains_key(RETENTION_GROUPS) && !next.contains_key("retention.bytes") {
+                return Err(Refusal::InvalidConfig(String::new()));
+            }
+            Ok(())
+        };
+        for (other, left) in [("retention.bytes", 3), ("segment.ms", 1)] {
+            let keys = [RETENTION_GROUPS, RETENTION_MIN_MS, other];
+            let mut changes = keys.map(|key| (key.to_owned(), Some("7".to_owned()))).to_vec();
+            let refused = drop_refused(&mut changes, &Overrides::new(), check);
+            assert_eq!((changes.len(), refused.len()), (left, 3 - left));
+        }
     }
 }

@@ -9,6 +9,7 @@ use ottla_common::verification::Verification;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::record_batch::BatchHeader;
 use ottla_protocol::records::{BatchOptions, EndTransactionMarker};
+use ottla_retention::choice::Unwanted;
 use ottla_storage::log::producers::verification::PlannedWrite;
 use ottla_storage::log::{AppendInfo, AppendOrigin, ProducerDescription};
 
@@ -289,5 +290,15 @@ impl Partition {
         let is_leader = self.is_leader();
         self.log().note_start(is_leader);
         self.log().local().set_follower(!is_leader || self.log().starts_in_bucket());
+    }
+
+    /// Applies retention out of turn, for a short disk. Returns the bytes that went early.
+    pub(crate) fn apply_retention(&self, unwanted: Option<Unwanted>) -> u64 {
+        self.take_retention_role();
+        let before = self.log().log_start_offset();
+        let early_bytes =
+            self.log().delete_for_short_disk(unwanted.filter(|_| self.leads_for_sure()));
+        self.replica.announce_start(before);
+        early_bytes
     }
 }

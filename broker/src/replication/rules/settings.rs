@@ -34,6 +34,8 @@ pub fn log_config(config: &TopicConfig) -> LogConfig {
         index_interval_bytes: size(config.index_interval_bytes),
         retention_ms: config.retention_ms,
         retention_bytes: config.retention_bytes,
+        retention_groups: config.retention_groups.clone(),
+        retention_min_ms: config.retention_min_ms,
         cleanup_delete: config.cleanup_delete,
         cleanup_compact: config.cleanup_compact,
         min_cleanable_dirty_ratio: config.min_cleanable_dirty_ratio,

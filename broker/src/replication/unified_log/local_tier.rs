@@ -8,8 +8,9 @@ use ottla_bucket::format::piece::EpochStart;
 use ottla_bucket::rules;
 use ottla_bucket::rules::LocalLog;
 use ottla_common::clock::wall_time_ms;
+use ottla_retention::choice::RetentionLimits;
 use ottla_storage::error::StorageError;
-use ottla_storage::log::tier::{EarlierRecords, RetentionLimits, TombstoneHold};
+use ottla_storage::log::tier::{EarlierRecords, TombstoneHold};
 
 use super::UnifiedLog;
 

@@ -239,7 +239,10 @@ impl Pass<'_> {
     fn is_current(&self) -> bool {
         let log = self.log;
         let is_truncated = log.offsets().truncations != self.truncations;
-        !log.is_closed() && !log.cleaning().is_moving() && !is_truncated
+        !log.is_closed()
+            && !log.cleaning().is_moving()
+            && !log.cleaning().is_interrupted()
+            && !is_truncated
     }
 
     fn spend(&self, bytes: u64) -> Result<(), CleanError> {

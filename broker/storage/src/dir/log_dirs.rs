@@ -318,7 +318,7 @@ impl LogDir {
     ///
     /// # Errors
     /// If the disk fails; the directory is offline then.
-    pub(crate) fn empty_journal(self: &Arc<Self>) -> Result<(), StorageError> {
+    pub fn empty_journal(self: &Arc<Self>) -> Result<(), StorageError> {
         self.retire_journal_through(u64::MAX)
     }
 

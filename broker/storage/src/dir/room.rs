@@ -42,6 +42,18 @@ impl LogDir {
         }
     }
 
+    /// Frees at least this much of the trash, if it has that. Returns how much it has freed.
+    pub fn free_trash_bytes(&self, wanted: u64) -> u64 {
+        let mut freed = 0;
+        while freed < wanted
+            && let Some(bytes) = self.trash().free_oldest()
+        {
+            freed += bytes;
+        }
+        self.file_system().background().free_all();
+        freed
+    }
+
     /// Whether new logs should rather go to another directory.
     pub(crate) fn is_filling(&self) -> bool {
         self.volume_bytes().is_some_and(|(total, free)| free < total / SPARE_SHARE)

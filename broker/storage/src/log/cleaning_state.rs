@@ -11,6 +11,7 @@ pub(crate) struct CleaningState {
 #[derive(Debug, Default)]
 struct State {
     in_progress: bool,
+    is_interrupted: bool,
     is_moving: bool,
     is_being_repaired: bool,
     /// A pass is due however little of the log is dirty.
@@ -84,7 +85,7 @@ impl CleaningState {
     /// Ends a pass. After a failure, other logs get their turn until `paused_until_ms`.
     pub(crate) fn end(&self, paused_until_ms: Option<u64>) {
         let mut state = self.state.lock();
-        state.in_progress = false;
+        (state.in_progress, state.is_interrupted) = (false, false);
         state.is_requested &= paused_until_ms.is_some();
         state.paused_until_ms = paused_until_ms.unwrap_or(state.paused_until_ms);
     }
@@ -103,6 +104,16 @@ impl CleaningState {
     /// Whether a pass is running. Retention deletes no segments during a pass.
     pub(crate) fn is_in_progress(&self) -> bool {
         self.state.lock().in_progress
+    }
+
+    /// Asks a running pass to end, because a short disk waits for retention.
+    pub(crate) fn interrupt(&self) {
+        let mut state = self.state.lock();
+        state.is_interrupted = state.in_progress;
+    }
+
+    pub(crate) fn is_interrupted(&self) -> bool {
+        self.state.lock().is_interrupted
     }
 
     /// Whether the log is being copied to another directory. Compaction could then remove a

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use ottla_protocol::record_batch::{RecordBatch, batches};
-pub use ottla_retention::choice::RetentionLimits;
+use ottla_retention::choice::RetentionLimits;
 
 use super::Log;
 use super::folder::LogFolder;

@@ -94,7 +94,7 @@ impl LogManager {
     }
 
     /// Includes future logs: the copies of logs that are moving to this directory.
-    fn logs_in(&self, dir: &LogDir) -> Vec<Arc<Log>> {
+    pub(super) fn logs_in(&self, dir: &LogDir) -> Vec<Arc<Log>> {
         let all = self.logs().into_iter().chain(self.futures());
         all.filter(|log| log.dir().path() == dir.path()).collect()
     }

@@ -160,10 +160,14 @@ impl LogManager {
         if !dir.is_responsive() {
             return 0;
         }
+        let removed = dir.file_system().background().removed_bytes();
+        self.deleted_log_bytes(dir) + dir.trash().spare_bytes() + removed
+    }
+
+    /// What deleted logs take while they wait for their readers.
+    pub fn deleted_log_bytes(&self, dir: &LogDir) -> u64 {
         let is_here = |folder: &&DeletedFolder| folder.path.parent() == Some(dir.path());
-        let deleted: u64 =
-            self.logs.read().deleted.iter().filter(is_here).map(|folder| folder.bytes).sum();
-        deleted + dir.trash().spare_bytes() + dir.file_system().background().removed_bytes()
+        self.logs.read().deleted.iter().filter(is_here).map(|folder| folder.bytes).sum()
     }
 
     /// [`Self::logs`] after a discard in progress, whose logs are neither listed nor reclaimable.

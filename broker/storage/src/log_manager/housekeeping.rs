@@ -122,6 +122,13 @@ impl LogManager {
         }
     }
 
+    /// Frees the space of the directory's deleted segments without the usual delays. Readers keep
+    /// the files that they have open.
+    pub fn free_deleted_segments(&self, dir: &LogDir) {
+        self.logs_in(dir).iter().for_each(|log| log.remove_deleted_files(i64::MAX));
+        dir.file_system().background().free_all();
+    }
+
     /// That of the folder's directory, whose thread frees large files in steps.
     fn file_system_of(&self, folder: &Path) -> &FileSystem {
         let dir = self.dirs.iter().find(|dir| folder.parent() == Some(dir.path()));

@@ -1,6 +1,7 @@
 //! Nothing drops records without a reason that holds, and what is not routine can be undone.
 
 use ottla_common::types::{BrokerId, TopicId, Uuid};
+use ottla_retention::disk::DiskUsage;
 
 use super::manager::create;
 use super::*;
@@ -76,10 +77,14 @@ fn a_reason_that_does_not_hold_changes_nothing() {
         let refused = manager.discard(std::slice::from_ref(log.topic_partition()), &reason);
         assert!(matches!(refused, Err(StorageError::Kept { .. })), "{reason:?}");
     }
+    let disk = |free_bytes| DiskUsage { broker: 1, total_bytes: 100, free_bytes };
     for reason in [
-        Reason::Age { age_ms: 5, retention_ms: 5, high_watermark: 10 },
-        Reason::Age { age_ms: 5, retention_ms: -1, high_watermark: 10 },
-        Reason::Age { age_ms: 6, retention_ms: 5, high_watermark: 9 },
+        Reason::Age { age_ms: 5, retention_ms: 5, unneeded_before: 10 },
+        Reason::Age { age_ms: 5, retention_ms: -1, unneeded_before: 10 },
+        Reason::Age { age_ms: 6, retention_ms: 5, unneeded_before: 9 },
+        Reason::ShortDisk { age_ms: 5, min_ms: 5, disk: disk(15), unneeded_before: 10 },
+        Reason::ShortDisk { age_ms: 6, min_ms: 5, disk: disk(16), unneeded_before: 10 },
+        Reason::ShortDisk { age_ms: 6, min_ms: 5, disk: disk(15), unneeded_before: 9 },
         Reason::Size { bytes_left: 0, retention_bytes: 1, high_watermark: 10 },
         Reason::BeforeStart { log_start_offset: 9 },
         Reason::Compaction { replacement: dir.path().join("missing") },

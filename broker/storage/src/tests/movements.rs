@@ -4,8 +4,8 @@ use ottla_common::types::{BrokerId, TopicId};
 
 use super::*;
 use crate::formats::leader_epochs::EpochEnd;
-use crate::log::tier::RetentionLimits;
 use crate::log_manager::{LogManager, LogManagerConfig};
+use ottla_retention::choice::RetentionLimits;
 
 struct Moved {
     dirs: [tempfile::TempDir; 2],
@@ -248,7 +248,7 @@ fn an_eviction_during_a_move_does_not_start_the_copy_inside_of_a_segment() {
     let log = moved.log();
     log.set_high_watermark(15);
     moved.copy_all();
-    let limits = RetentionLimits { max_age_ms: None, max_bytes: Some(0), is_local: true };
+    let limits = RetentionLimits { max_bytes: Some(0), is_local: true, ..Default::default() };
     assert_eq!(log.evict(limits, 15, NOW_MS).unwrap(), 1);
     append(&log, plain(3, NOW_MS)).unwrap();
     log.set_high_watermark(18);

@@ -108,13 +108,14 @@ pub enum Cause {
     Coordinator,
     Refused,
     PositionLost,
+    RetentionHeld,
     Mirror,
     Bucket,
     Moves,
 }
 
 impl Cause {
-    pub const ALL: [Self; 25] = [
+    pub const ALL: [Self; 26] = [
         Self::NobodyConsumes,
         Self::TooSlow,
         Self::PollInterval,
@@ -137,6 +138,7 @@ impl Cause {
         Self::Coordinator,
         Self::Refused,
         Self::PositionLost,
+        Self::RetentionHeld,
         Self::Mirror,
         Self::Bucket,
         Self::Moves,
@@ -176,6 +178,7 @@ impl Cause {
             Self::Coordinator => ("coordinator", "Coordinator down or stalled"),
             Self::Refused => ("refused", "Client refused or cannot get in"),
             Self::PositionLost => ("position_lost", "Position lost"),
+            Self::RetentionHeld => ("retention_held", "Retention held back"),
             Self::Mirror => ("mirror", "Held up by a mirror"),
             Self::Bucket => ("bucket", "The bucket fails"),
             Self::Moves => ("moves", "Copying of replicas held up"),

@@ -7,6 +7,7 @@ mod bucket;
 mod clients;
 mod coordinators;
 mod disks;
+mod holds;
 mod impairments;
 mod members;
 mod mirrors;
@@ -122,6 +123,7 @@ fn problems(evidence: &Evidence) -> Vec<Finding> {
     let warnings = [
         bucket::failing,
         disks::filling,
+        holds::held,
         moves::stuck,
         moves::unhealed,
         clients::storm,

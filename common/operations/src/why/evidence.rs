@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use ottla_common::mirror::status::LinkStatus;
 use ottla_common::types::TopicPartition;
-use ottla_diagnostics::losses::LossReport;
+use ottla_diagnostics::losses::{HoldWarning, LossReport};
 use ottla_diagnostics::report::{
     ClientName, ClusterEvent, CoordinatorReport, DirReport, FlowReport, GroupReport, HistoryReport,
     IncidentReport, Point, ReplicaReport,
@@ -36,6 +36,8 @@ pub(super) struct Evidence {
     pub incidents: Vec<IncidentReport>,
     /// From the broker with the longest uptime, the oldest first.
     pub events: Vec<ClusterEvent>,
+    /// Of all brokers. If the subject is a group, only those for it.
+    pub holds: Vec<HoldWarning>,
     pub mirrors: Vec<LinkStatus>,
     pub moves: ottla_moves::requests::MoveReply,
     pub bucket: crate::bucket::BucketStatus,
@@ -102,6 +104,8 @@ pub(super) struct PartitionEvidence {
     /// `None` if nothing is deleted by age.
     pub retention_ms: Option<u64>,
     pub has_size_limit: bool,
+    /// Whether `retention.groups` names the group, so that age deletes nothing that it needs.
+    pub waits_for_group: bool,
     pub start: Option<i64>,
     pub last_stable: Option<i64>,
     /// The high watermark over time; empty if it is unknown.

@@ -9,6 +9,7 @@ use futures_util::future::join_all;
 use ottla_common::clock::wall_time_ms;
 use ottla_common::kafka_client::ClientError;
 use ottla_common::types::{BrokerId, CONSUMER_OFFSETS, TopicPartition, partition_for};
+use ottla_diagnostics::losses::HoldWarning;
 use ottla_diagnostics::report::{
     ClientName, DirReport, HistoryQuery, HistoryReport, IncidentKind, IncidentReport, Point,
 };
@@ -92,6 +93,7 @@ impl Gathering<'_> {
         if matches!(subject, Subject::Group(_) | Subject::Topic(_)) {
             query.topics = self.topics(&|_| true);
         }
+        query.losses = matches!(subject, Subject::Cluster | Subject::Topic(_));
         self.read_history(&query).await?;
         self.read_offsets().await;
         self.watch(watch).await?;
@@ -280,6 +282,7 @@ impl Gathering<'_> {
             }
             self.evidence.brokers.insert(id, broker);
         }
+        self.evidence.holds = HoldWarning::merged(&self.evidence.holds);
         self.evidence.incidents = merged(std::mem::take(&mut self.evidence.incidents));
         Ok(())
     }
@@ -307,6 +310,9 @@ impl Gathering<'_> {
                 partition.ends = std::mem::take(&mut replica.high_watermarks);
             }
             partition.reports.insert(broker, replica);
+        }
+        if let Some(losses) = &mut report.losses {
+            self.evidence.holds.append(&mut losses.holds);
         }
         if let Some(mut group) = report.group.take() {
             for commit in std::mem::take(&mut group.commits) {
@@ -409,7 +415,13 @@ impl Gathering<'_> {
             return;
         }
         let resources: Vec<_> = topics.into_iter().map(ConfigResource::topic).collect();
-        let keys = ["min.insync.replicas", "retention.ms", "retention.bytes", "cleanup.policy"];
+        let keys = [
+            "min.insync.replicas",
+            "retention.ms",
+            "retention.bytes",
+            "retention.groups",
+            "cleanup.policy",
+        ];
         let describing = self.admin.describe_configs(&resources, Some(&keys));
         let described = within(self.time_limit, "DescribeConfigs", describing).await;
         let known = described.unwrap_or_default().into_iter();
@@ -419,6 +431,7 @@ impl Gathering<'_> {
                         DescribeConfigs on the topics.";
             self.evidence.blind_spots.push(text.to_owned());
         }
+        let group = self.evidence.group_name().map(str::to_owned);
         for partition in &mut self.evidence.partitions {
             let Some(entries) = known.get(&partition.topic) else { continue };
             let value = |key: &str| entries.iter().find(|it| it.name == key)?.value.as_deref();
@@ -428,6 +441,8 @@ impl Gathering<'_> {
             partition.min_in_sync = min_in_sync.map(|min| min.min(partition.replicas.len()));
             partition.retention_ms = limit("retention.ms");
             partition.has_size_limit = limit("retention.bytes").is_some();
+            let mut named = value("retention.groups").into_iter().flat_map(|list| list.split(','));
+            partition.waits_for_group = named.any(|name| Some(name.trim()) == group.as_deref());
         }
     }
 

@@ -11,6 +11,7 @@ use super::{BrokerLayers, Problem, Read, keys, listeners};
 use crate::config::cordon::absolute;
 use crate::config::keys::{Effect, retired};
 use crate::config::relations::{Violation, violations};
+use crate::config::retention::{LOG_RETENTION_GROUPS, unbounded_default};
 use crate::config::typed_values::TypedValues as _;
 
 /// Checks each key and value separately. Returns all errors.
@@ -196,7 +197,12 @@ pub(super) fn check_relations(
     known: &[ConfigError],
 ) -> Vec<ConfigError> {
     let is_wrong = |place: &str| known.iter().any(|error| error.place() == Some(place));
-    let errors = violations(layers).into_iter().filter_map(|Violation { keys, message }| {
+    // Not among the violations: a running broker ignores the dynamic configs that cause one, and
+    // would then delete what the groups need.
+    let unbounded = unbounded_default(layers)
+        .map(|message| Violation { keys: [LOG_RETENTION_GROUPS, "log.retention.bytes"], message });
+    let found = violations(layers).into_iter().chain(unbounded);
+    let errors = found.filter_map(|Violation { keys, message }| {
         let places = keys.into_iter().filter_map(|key| Some(settings.get(key)?.place.clone()));
         let places: Vec<String> = places.collect();
         if places.iter().any(|place| is_wrong(place)) {

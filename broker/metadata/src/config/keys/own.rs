@@ -31,6 +31,11 @@ config_keys! {
         "A disk that does not answer for this long loses its leaders to replicas on healthy disks.";
     Long "log.journal.bytes" = "1073741824", AtLeast(0), ReadOnly, Works:
         "Most disk space for the journal of each log directory, at least 2 MiB; 0 for none.";
+    List "log.retention.groups" = "", GroupIds, ClusterWide, Works:
+        "Default of retention.groups, except for internal topics. Needs log.retention.bytes.";
+    Long "log.retention.min.ms" = "-1", AtLeast(-1), ClusterWide, Works:
+        "Default of retention.min.ms, except for topics that are internal, tiered or only \
+         compacted, or that set retention.ms=-1.";
     Long "log.scrub.interval.ms" = "604800000", AtLeast(0), ClusterWide, Works:
         "Time in which a broker checks all its logs for damage once; 0 for no periodic scrub.";
     Long "log.scrub.io.max.bytes.per.second" = "33554432", AtLeast(1048576), ClusterWide, Works:

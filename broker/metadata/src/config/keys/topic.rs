@@ -95,6 +95,18 @@ config_keys! {
 }
 
 config_keys! {
+    /// DescribeConfigs includes these only if they are set, or if a broker's default applies.
+    pub(crate) const TOPIC_RETENTION: OttlaOptional;
+
+    List "retention.groups" = "", GroupIds, ClusterWide, Works:
+        "Up to 32 groups whose unread records are not deleted by age or for a short disk. Needs \
+         retention.bytes, which still deletes them.";
+    Long "retention.min.ms" = "-1", AtLeast(-1), ClusterWide, Works:
+        "Records older than this may be deleted early when a disk runs short; -1 means never. It \
+         does not hold back retention.ms or retention.bytes.";
+}
+
+config_keys! {
     /// Configs of record search. DescribeConfigs includes them only if they are set.
     pub(crate) const TOPIC_SEARCH: OttlaOptional;
 

@@ -1,9 +1,12 @@
 //! Parses and validates config values, and formats them like Kafka.
 
+use std::collections::BTreeSet;
+
 use ottla_common::quantities::java_double;
 use ottla_common::topic_name::is_valid_name;
 
 use super::{ConfigKey, ConfigType, OffsetReset, Valid};
+use crate::limits::RETENTION_GROUPS_MAX;
 
 /// A config value, of the type of its key.
 #[derive(Clone, Debug, PartialEq)]
@@ -64,6 +67,11 @@ impl ConfigKey {
             ConfigType::Long => integer(i64::MIN, i64::MAX),
             ConfigType::Double => text.parse().map(Value::Double).map_err(|_| not_a_number()),
             ConfigType::List if text.is_empty() => Ok(Value::List(Vec::new())),
+            ConfigType::List if self.valid == Valid::GroupIds => {
+                let mut seen = BTreeSet::new();
+                let groups = group_ids(text).filter(|group| seen.insert(*group));
+                Ok(Value::List(groups.map(str::to_owned).collect()))
+            }
             ConfigType::List => {
                 Ok(Value::List(text.split(',').map(|part| part.trim().to_owned()).collect()))
             }
@@ -108,6 +116,9 @@ impl ConfigKey {
                 Err("List must not be empty".to_owned())
             }
             (Valid::ThrottledReplicas, Value::List(list)) => self.check_replicas(list),
+            (Valid::GroupIds, Value::List(list)) if list.len() > RETENTION_GROUPS_MAX => {
+                Err(format!("List must have at most {RETENTION_GROUPS_MAX} groups"))
+            }
             (Valid::SizeAtMost(size), Value::Text(text)) if text.len() > size => {
                 Err(format!("String must have at most {size} bytes"))
             }
@@ -140,6 +151,11 @@ impl ConfigKey {
             self.name
         ))
     }
+}
+
+/// The group IDs in a value of `retention.groups`. They may repeat.
+pub fn group_ids(text: &str) -> impl Iterator<Item = &str> {
+    text.split(',').map(str::trim).filter(|group| !group.is_empty())
 }
 
 fn within(number: i64, low: i64, high: i64) -> Result<(), String> {

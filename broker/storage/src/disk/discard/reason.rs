@@ -4,13 +4,17 @@ use std::ops::Range;
 use std::path::PathBuf;
 
 use ottla_common::types::{BrokerId, TopicId};
+use ottla_retention::disk::DiskUsage;
 
 use super::ClosedLog;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reason {
-    /// The newest record of a segment is older than `retention.ms`.
-    Age { age_ms: i64, retention_ms: i64, high_watermark: i64 },
+    /// The newest record of a segment is older than `retention.ms`. `unneeded_before` is the high
+    /// watermark, or the lower offset of a group in `retention.groups`.
+    Age { age_ms: i64, retention_ms: i64, unneeded_before: i64 },
+    /// It is older than `retention.min.ms`, and the disk of some replica is short.
+    ShortDisk { age_ms: i64, min_ms: i64, disk: DiskUsage, unneeded_before: i64 },
     /// Without the segment, the log still has `retention.bytes`.
     Size { bytes_left: u64, retention_bytes: u64, high_watermark: i64 },
     /// The segment lies before the log's start, which DeleteRecords or the leader has moved.
@@ -47,8 +51,11 @@ impl Reason {
     /// Whether the evidence permits dropping these offsets of a log that stays.
     pub(super) fn permits_offsets(&self, offsets: &Range<i64>) -> bool {
         match *self {
-            Self::Age { age_ms, retention_ms, high_watermark } => {
-                (0..age_ms).contains(&retention_ms) && offsets.end <= high_watermark
+            Self::Age { age_ms, retention_ms, unneeded_before } => {
+                (0..age_ms).contains(&retention_ms) && offsets.end <= unneeded_before
+            }
+            Self::ShortDisk { age_ms, min_ms, disk, unneeded_before } => {
+                disk.is_short() && (0..age_ms).contains(&min_ms) && offsets.end <= unneeded_before
             }
             Self::Size { bytes_left, retention_bytes, high_watermark } => {
                 bytes_left >= retention_bytes && offsets.end <= high_watermark
@@ -86,6 +93,7 @@ impl Reason {
             Self::UnfinishedCopy => log.is_copy(),
             Self::Empty => !log.has_records,
             Self::Age { .. }
+            | Self::ShortDisk { .. }
             | Self::Size { .. }
             | Self::BeforeStart { .. }
             | Self::Evicted { .. }
@@ -108,6 +116,7 @@ impl Reason {
             Self::Stray { .. } => Some("stray"),
             Self::Duplicate { .. } => Some("duplicate"),
             Self::Age { .. }
+            | Self::ShortDisk { .. }
             | Self::Size { .. }
             | Self::BeforeStart { .. }
             | Self::Evicted { .. }

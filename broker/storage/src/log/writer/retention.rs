@@ -13,23 +13,29 @@ use crate::segment::Segment;
 
 impl LogWriter {
     /// Deletes the oldest segments that are beyond the limits or before the log's start, but never
-    /// any above the high watermark. Returns how many.
+    /// any above the high watermark. Returns them.
     pub(crate) fn delete_old_segments(
         &mut self,
         limits: RetentionLimits,
         config: &LogConfig,
         now_ms: i64,
-    ) -> Result<usize, StorageError> {
-        let chosen = self.deletable(limits, now_ms);
-        let LogOffsets { start, high_watermark, .. } = self.offsets.get();
+    ) -> Result<Vec<(Span, Cause)>, StorageError> {
+        let offsets @ LogOffsets { start, high_watermark, .. } = self.offsets.get();
+        let mut chosen = deletable(&self.segments.list().load(), &offsets, limits, now_ms);
+        let unneeded_before = limits.needed_from.unwrap_or(i64::MAX).min(high_watermark);
         let reason = |&(Span { age_ms, .. }, cause): &(Span, Cause)| match cause {
             Cause::BeforeStart => Reason::BeforeStart { log_start_offset: start },
-            Cause::Age { retention_ms } => Reason::Age { age_ms, retention_ms, high_watermark },
+            Cause::Age { retention_ms } => Reason::Age { age_ms, retention_ms, unneeded_before },
+            Cause::ShortDisk { min_ms, disk } => {
+                Reason::ShortDisk { age_ms, min_ms, disk, unneeded_before }
+            }
             Cause::Size { bytes_left, retention_bytes } => {
                 Reason::Size { bytes_left, retention_bytes, high_watermark }
             }
         };
-        self.delete_oldest(chosen.iter().map(reason).collect(), config, now_ms)
+        let count = self.delete_oldest(chosen.iter().map(reason).collect(), config, now_ms)?;
+        chosen.truncate(count);
+        Ok(chosen)
     }
 
     /// Deletes a segment for each reason.
@@ -115,7 +121,10 @@ pub(crate) fn deletable(
     let log = LogBounds { start, high_watermark, bytes: sizes.iter().sum() };
     let age_ms = |segment: &Segment, end_offset: i64| {
         // An age may cost a call to the disk.
-        limits.max_age_ms.filter(|_| start < end_offset && end_offset <= high_watermark)?;
+        limits
+            .max_age_ms
+            .or(limits.min_age_ms)
+            .filter(|_| start < end_offset && end_offset <= high_watermark)?;
         let written_ms = if limits.is_local { segment.written_ms() } else { i64::MAX };
         Some(now_ms.saturating_sub(segment.newest_ms().min(written_ms)))
     };

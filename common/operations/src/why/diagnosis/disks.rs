@@ -3,7 +3,7 @@
 use ottla_diagnostics::report::{DirReport, IncidentKind};
 use ottla_protocol::ErrorCode;
 
-use super::FACTS_MAX;
+use super::{FACTS_MAX, holds};
 use crate::why::answer::{Cause, Finding};
 use crate::why::evidence::Evidence;
 use crate::why::words::{self, capital, command, count, duration, size, times};
@@ -14,6 +14,9 @@ const SOON_MS: u64 = 60 * 60_000;
 /// A disk with less room than both of these is nearly full, however slowly it fills.
 const LITTLE_BYTES: u64 = 1 << 30;
 const LITTLE_PERCENT: u64 = 2;
+
+/// Early deletion keeps 15 % of a disk free. With less than this, it evidently does not keep up.
+const RELIEVED_PERCENT: u64 = 10;
 
 const FREE_SPACE: &str = "Make room: lower the retention of the largest topics (of tiered ones \
                           only local.retention.*), purge deleted topics, \
@@ -82,9 +85,15 @@ pub(super) fn hung(evidence: &Evidence) -> Option<Finding> {
 pub(super) fn filling(evidence: &Evidence) -> Option<Finding> {
     dirs(evidence).filter(|(_, dir)| !dir.is_full).find_map(|(id, dir)| {
         let (usable, total) = dir.usable_bytes.filter(|bytes| *bytes > 0).zip(dir.total_bytes)?;
-        let growth = u64::try_from(dir.growth_bytes_per_second).ok();
+        let (mut room, mut growth) = (usable, dir.growth_bytes_per_second);
+        if dir.expendable_bytes > 0 && usable >= total / 100 * RELIEVED_PERCENT {
+            // Topics with a floor make room for their own records. Others can still fill the disk.
+            room = room.saturating_add(dir.expendable_bytes);
+            growth = growth.saturating_sub(dir.floor_growth_bytes_per_second);
+        }
+        let growth = u64::try_from(growth).ok();
         let growth = growth.filter(|_| dir.growth_span_ms >= evidence.patience_ms);
-        let left_ms = growth.and_then(|rate| usable.saturating_mul(1000).checked_div(rate));
+        let left_ms = growth.and_then(|rate| room.saturating_mul(1000).checked_div(rate));
         let state = match left_ms.filter(|left_ms| *left_ms < SOON_MS) {
             Some(left_ms) => format!("will be full in about {}", duration(left_ms)),
             None if usable < LITTLE_BYTES.min(total / 100 * LITTLE_PERCENT) => {
@@ -105,6 +114,18 @@ fn describe(evidence: &Evidence, id: i32, dir: &DirReport, sentence: String) -> 
     }
     if dir.trash_bytes > 0 {
         finding.now(format!("The trash holds {}.", size(dir.trash_bytes)));
+    }
+    if dir.expendable_bytes > 0 {
+        let expendable = size(dir.expendable_bytes);
+        finding.now(format!("{expendable} are older than retention.min.ms, and may go early."));
+    }
+    let is_here = |topic: &str| {
+        let mut all = evidence.partitions.iter();
+        dir.growing.iter().any(|(name, _)| name == topic)
+            || all.any(|partition| partition.topic == topic && partition.replicas.contains(&id))
+    };
+    for hold in evidence.holds.iter().filter(|hold| is_here(&hold.topic)).take(FACTS_MAX) {
+        finding.now(holds::sentence(hold));
     }
     for (topic, rate) in &dir.growing {
         let (rate, span) = (size(rate.unsigned_abs()), duration(dir.growth_span_ms));

@@ -13,6 +13,8 @@ const CHOOSE: &str = "Decide where it should continue: auto.offset.reset chooses
                       records were lost to retention, raise it.";
 const CHOOSE_IN_QUEUE: &str = "If records were lost to retention, raise it. If the group's offset \
                                is beyond the end, reset it.";
+const RAISE_SIZE_LIMIT: &str = "Add consumers, or raise retention.bytes if the disks have room: it \
+                                also deletes what a group in retention.groups has not read.";
 
 fn offsets_of_group(evidence: &Evidence) -> Option<String> {
     command("groups offsets {}", &[evidence.group_name()?])
@@ -117,7 +119,7 @@ pub(super) fn at_risk(evidence: &Evidence) -> Option<Finding> {
         let age_ms = partition.sample.as_ref().and_then(|sample| sample.age_ms).unwrap_or(0);
         let (margin, length) =
             (position.saturating_sub(start), partition.end()?.saturating_sub(start));
-        let fact = match partition.retention_ms {
+        let fact = match partition.retention_ms.filter(|_| !partition.waits_for_group) {
             _ if margin < 0 => return None,
             Some(retention_ms) if age_ms >= retention_ms / 5 * 4 => format!(
                 "Its next record is {} old, and retention.ms is {}.",
@@ -135,7 +137,11 @@ pub(super) fn at_risk(evidence: &Evidence) -> Option<Finding> {
             format!("Retention will soon delete records of {name} that {subject} has not read.");
         let mut finding = Finding::of(Cause::PositionLost, sentence);
         finding.now(fact);
-        let next_step = "Raise the topic's retention until the group has caught up.";
+        let next_step = if partition.waits_for_group {
+            RAISE_SIZE_LIMIT
+        } else {
+            "Raise the topic's retention until the group has caught up."
+        };
         Some(
             finding
                 .advise(next_step, command("configs describe topic {} --all", &[&partition.topic])),
@@ -146,7 +152,21 @@ pub(super) fn at_risk(evidence: &Evidence) -> Option<Finding> {
 /// A recent loss or a risk that the group's coordinator has found.
 pub(super) fn reported(evidence: &Evidence) -> Option<Finding> {
     let warning = evidence.group.losses.warnings().into_iter().find(LossWarning::is_current)?;
-    let next_step = "Add consumers, or raise the topic's retention if the disks have room.";
+    let waits = |topic: &str| {
+        evidence
+            .partitions
+            .iter()
+            .any(|partition| partition.waits_for_group && partition.topic == topic)
+    };
+    let next_step = match &warning {
+        LossWarning::Lost { expired: 0, trimmed: 1.., .. } => {
+            "Find out who trims the topic: DeleteRecords does not wait for retention.groups."
+        }
+        LossWarning::Lost { topic, .. } | LossWarning::AtRisk { topic, .. } if waits(topic) => {
+            RAISE_SIZE_LIMIT
+        }
+        _ => "Add consumers, or raise the topic's retention if the disks have room.",
+    };
     let finding = Finding::of(Cause::PositionLost, capital(&format!("{warning}.")));
     Some(finding.advise(next_step, command("lag {}", &[evidence.group_name()?])))
 }

@@ -1,5 +1,6 @@
 //! The cases that are hard to make with real brokers, and those that must not be blamed.
 
+use ottla_diagnostics::losses::{HoldCause, HoldWarning};
 use ottla_diagnostics::report::{
     ClientName, ClusterChange, ClusterEvent, CoordinatorReport, DirReport, GroupChange, GroupEvent,
     HistoryReport, IncidentReport, Point, ReplicaReport,
@@ -218,6 +219,47 @@ fn there_is_a_warning_before_retention_overtakes_a_group() {
     evidence.partitions[0].sample = Some(sample);
     evidence.partitions[0].retention_ms = Some(6 * MINUTE_MS);
     assert_eq!(causes(&evidence), [Cause::HungConsumer, Cause::PositionLost]);
+    evidence.partitions[0].waits_for_group = true;
+    assert_eq!(causes(&evidence), [Cause::HungConsumer]);
+}
+
+#[test]
+fn a_hold_concerns_its_group_its_topic_and_the_cluster() {
+    let is_held = |subject| {
+        let hold = HoldWarning {
+            topic: "orders".into(),
+            group: "audit".into(),
+            partitions: 1,
+            cause: HoldCause::NoOffset,
+        };
+        causes(&Evidence { subject, holds: vec![hold], ..healthy() })
+            .contains(&Cause::RetentionHeld)
+    };
+    assert!(is_held(Subject::Cluster));
+    assert!(is_held(Subject::Topic("orders".into())) && !is_held(Subject::Topic("other".into())));
+    assert!(is_held(Subject::Group("audit".into())) && !is_held(Subject::Group("billing".into())));
+}
+
+#[test]
+fn a_disk_that_a_floor_relieves_is_not_filling() {
+    let fills = |dir: DirReport| {
+        let mut evidence = healthy();
+        evidence.brokers.get_mut(&1).unwrap().dirs = vec![dir];
+        causes(&evidence).contains(&Cause::DiskFull)
+    };
+    let relieved = || DirReport {
+        total_bytes: Some(100 << 30),
+        usable_bytes: Some(16 << 30),
+        expendable_bytes: 20 << 30,
+        growth_bytes_per_second: 100 << 20,
+        floor_growth_bytes_per_second: 100 << 20,
+        growth_span_ms: 10 * MINUTE_MS,
+        ..DirReport::default()
+    };
+    assert!(!fills(relieved()));
+    assert!(fills(DirReport { expendable_bytes: 0, ..relieved() }));
+    assert!(fills(DirReport { floor_growth_bytes_per_second: 0, ..relieved() }));
+    assert!(fills(DirReport { usable_bytes: Some(5 << 30), ..relieved() }));
 }
 
 #[test]

@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use ottla_client::admin::{Admin, ConfigResource, ConfigSource};
+use ottla_client::admin::{Admin, ConfigEntry, ConfigResource, ConfigSource};
 use ottla_client::cluster::{EARLIEST_TIMESTAMP, Isolation, LATEST_TIMESTAMP};
-use ottla_common::quantities::size_text;
+use ottla_common::quantities::{duration_text, size_text};
 use ottla_common::types::{BrokerId, TopicPartition};
 use ottla_operations::bucket::BucketStatus;
 use ottla_operations::lag::Offsets;
+use ottla_operations::retained::{self, RetainedAges};
 use ottla_operations::topics::{Partition, Topic, describe, leader};
 use ottla_operations::{configs, mirror, record_offsets};
 use serde_json::{Value, json};
@@ -29,7 +30,7 @@ struct Logs {
     sizes: BTreeMap<TopicPartition, i64>,
 }
 
-/// Without `with_logs`, no leader is asked.
+/// Without `with_logs`, leaders are asked only about topics with a floor.
 pub(crate) async fn run(
     output: Output,
     admin: &Admin,
@@ -44,9 +45,11 @@ pub(crate) async fn run(
         false => Vec::new(),
     };
     let mut bucket: Option<BucketStatus> = None;
-    for (number, topic) in topics.iter().enumerate() {
+    let (all_configs, ages) = configs_and_ages(admin, &topics).await;
+    for (number, (topic, configs)) in topics.iter().zip(all_configs).enumerate() {
         let name = topic.name.as_deref().unwrap_or_default();
-        let configs = configs::describe(admin, ConfigResource::topic(name)).await?;
+        let configs = configs?;
+        let floor_ms = retained::floor_ms(&configs);
         let set = configs.iter().filter(|entry| entry.source != ConfigSource::Default);
         let set: Vec<(&str, &str)> =
             set.map(|entry| (entry.name.as_str(), configs::value_text(entry))).collect();
@@ -83,6 +86,9 @@ pub(crate) async fn run(
             if is_tiered {
                 object["bucket_bytes"] = json!(remote);
             }
+            if floor_ms.is_some() {
+                object["retained_ms"] = json!(ages.get(name).copied().flatten());
+            }
             output.value(&object)?;
             continue;
         }
@@ -97,6 +103,9 @@ pub(crate) async fn run(
         if is_tiered {
             let size = remote.map_or("unknown".to_owned(), |bytes| size_text(bytes as f64));
             output.line(format_args!("In the bucket: {size}. SIZE is what is on the disks."))?;
+        }
+        if let Some(floor_ms) = floor_ms {
+            output.line(retained_line(&ages, name, floor_ms))?;
         }
         for (key, value) in set {
             output.line(format_args!("{key} = {value}"))?;
@@ -118,6 +127,42 @@ pub(crate) async fn run(
         )?;
     }
     Ok(())
+}
+
+/// The configs of each topic up to the first failure, and the ages of those with a floor. The ages
+/// are read together, so that a silent leader costs one timeout.
+async fn configs_and_ages(
+    admin: &Admin,
+    topics: &[Topic],
+) -> (Vec<anyhow::Result<Vec<ConfigEntry>>>, RetainedAges) {
+    let mut all = Vec::new();
+    let mut with_floor = Vec::new();
+    for topic in topics {
+        let name = topic.name.as_deref().unwrap_or_default();
+        match configs::describe(admin, ConfigResource::topic(name)).await {
+            Ok(configs) => {
+                if retained::floor_ms(&configs).is_some() {
+                    let numbers = topic.partitions.iter().map(|each| each.partition_index);
+                    with_floor.extend(numbers.map(|number| TopicPartition::new(name, number)));
+                }
+                all.push(Ok(configs));
+            }
+            Err(error) => {
+                all.push(Err(anyhow::Error::from(error)));
+                break;
+            }
+        }
+    }
+    (all, retained::read(admin.cluster(), &with_floor, LEADER_TIMEOUT).await)
+}
+
+fn retained_line(ages: &RetainedAges, topic: &str, floor_ms: u64) -> String {
+    let kept = match ages.get(topic) {
+        Some(Some(age_ms)) => format!("the last {}", duration_text(*age_ms)),
+        Some(None) => "no records with a timestamp".to_owned(),
+        None => "unknown".to_owned(),
+    };
+    format!("Retained: {kept}. The floor (retention.min.ms) is {}.", duration_text(floor_ms))
 }
 
 impl Logs {

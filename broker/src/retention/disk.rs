@@ -1,0 +1,219 @@
+//! Keeps room in one log directory that has topics with `retention.min.ms`. When its disk is short,
+//! it frees what is deleted or expired, then tiered segments and the trash, and only then asks
+//! the leaders to delete early.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_common::clock::monotonic_ms;
+use ottla_common::quantities::size_text;
+use ottla_common::types::{BrokerId, TopicId};
+use ottla_retention::disk::DiskUsage;
+use ottla_retention::limits::SHORT_PERCENT;
+use ottla_retention::relief::{Candidates, Relief, Survey, oldest_first};
+use ottla_storage::dir::log_dirs::LogDir;
+use tokio::time::{Instant, sleep};
+use tracing::warn;
+
+use super::early::{ReliefRequest, WantedStart};
+use super::leaders::Leaders;
+use super::{RetentionWatch, on_thread};
+use crate::peers::Peers;
+use crate::replication::partition::Partition;
+use crate::replication::replica_manager::ReplicaManager;
+
+const PAUSE_MIN: Duration = Duration::from_millis(200);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// The pause is this many times a round's duration, which grows with the number of logs.
+const PAUSE_FACTOR: u32 = 10;
+
+/// How long after a shortage the disk keeps freeing at once what leaders delete.
+const AFTERMATH_MS: u64 = 5_000;
+
+/// A disk that is short for this long is reported.
+const REPORTED_AFTER_MS: u64 = 10_000;
+
+type Requests = HashMap<BrokerId, ReliefRequest>;
+
+pub(super) async fn run(watch: Arc<RetentionWatch>, dir: Arc<LogDir>, peers: Peers) {
+    let path = dir.path().to_owned();
+    let mut disk = Disk {
+        broker_id: peers.own_id(),
+        dir,
+        replicas: watch.replicas.clone(),
+        leaders: Leaders::new(watch.early.clone(), peers),
+        state: State::default(),
+    };
+    let mut is_idle = true;
+    loop {
+        let (watched, began) = (watch.next_round(&mut is_idle).await, Instant::now());
+        disk.leaders.take_answers();
+        let round = on_thread(move || (disk.round(&watched), disk));
+        let Some((requests, returned)) = round.await else { return };
+        disk = returned;
+        for (leader, request) in requests.unwrap_or_default() {
+            disk.leaders.ask(leader, request);
+        }
+        if let Some(problem) = disk.problem() {
+            if watch.problems.lock().insert(path.clone(), problem.clone()).is_none() {
+                warn!("{problem}");
+            }
+        } else {
+            watch.problems.lock().remove(&path);
+        }
+        sleep((began.elapsed() * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX)).await;
+    }
+}
+
+struct Disk {
+    broker_id: BrokerId,
+    dir: Arc<LogDir>,
+    replicas: Arc<ReplicaManager>,
+    leaders: Leaders,
+    state: State,
+}
+
+/// Times are monotonic.
+#[derive(Default)]
+struct State {
+    relief: Relief,
+    frees_until_ms: u64,
+    /// Since when the disk is short, and the last survey.
+    shortage: Option<(u64, Survey)>,
+    /// The lowest [`Survey::other_bytes`] since the journal was emptied.
+    other_bytes_min: Option<i128>,
+}
+
+/// The replica to which some [`Candidates`] belong.
+struct Source {
+    partition: Arc<Partition>,
+    leader: BrokerId,
+}
+
+impl Disk {
+    /// Waits for the disk.
+    fn round(&mut self, watched: &[Arc<Partition>]) -> Option<Requests> {
+        let may_shrink =
+            |partition: &Arc<Partition>| partition.log().may_delete_early() && self.has(partition);
+        if !self.dir.is_responsive() || !watched.iter().any(may_shrink) {
+            self.state = State::default();
+            return None;
+        }
+        let now_ms = monotonic_ms();
+        if self.usage()?.is_short() {
+            self.state.frees_until_ms = now_ms + AFTERMATH_MS;
+        } else if now_ms >= self.state.frees_until_ms {
+            self.note_room();
+            return None;
+        }
+        let mut all = self.replicas.all();
+        all.retain(|partition| self.has(partition));
+        for partition in &all {
+            partition.apply_retention(None);
+        }
+        // Listed before the disk is measured, so that a deletion in between makes it ask for less.
+        let (sources, candidates): (Vec<_>, Vec<_>) =
+            all.iter().filter_map(|partition| self.candidates(partition)).unzip();
+        let survey = self.survey(&all, &candidates)?;
+        let expected = self.state.relief.expected(&survey, now_ms);
+        if !expected.is_short() {
+            self.note_room();
+            return None;
+        }
+        let since_ms = self.state.shortage.map_or(now_ms, |(since_ms, _)| since_ms);
+        let is_reported = expected.after_freeing(self.dir.trash().size_bytes()).is_short();
+        self.state.shortage = is_reported.then_some((since_ms, survey));
+        for partition in all.iter().filter(|partition| is_evictable(partition)) {
+            partition.log().request_eviction();
+        }
+        let bytes = self.state.relief.bytes_to_delete(&survey, now_ms).min(survey.expendable_bytes);
+        if bytes == 0 || self.dir.free_trash_bytes(expected.excess_bytes()) > 0 {
+            return None;
+        }
+        let starts = oldest_first(&candidates, bytes);
+        let mut requests = Requests::new();
+        for (Source { partition, leader }, offset) in sources.into_iter().zip(starts) {
+            let Some(offset) = offset else { continue };
+            let (topic, id) = (partition.topic_partition().topic.to_string(), id_of(&partition));
+            let new = ReliefRequest { disk: survey.disk, partitions: Vec::new() };
+            requests.entry(leader).or_insert(new).partitions.push(WantedStart {
+                topic,
+                id,
+                offset,
+            });
+        }
+        Some(requests)
+    }
+
+    fn has(&self, partition: &Partition) -> bool {
+        Arc::ptr_eq(&partition.log().figures().dir, &self.dir)
+    }
+
+    fn note_room(&mut self) {
+        self.state.relief.note_room();
+        self.state.shortage = None;
+    }
+
+    fn usage(&self) -> Option<DiskUsage> {
+        let (total_bytes, free_bytes) = self.dir.volume_bytes()?;
+        let usage = DiskUsage { broker: self.broker_id.0, total_bytes, free_bytes };
+        Some(usage.after_freeing(self.replicas.logs().deleted_log_bytes(&self.dir)))
+    }
+
+    fn candidates(&self, partition: &Arc<Partition>) -> Option<(Source, Candidates)> {
+        let leader = partition.elected().leader?;
+        let spans = partition.log().expendable(leader == self.broker_id);
+        let is_overdue = self.leaders.is_overdue(leader, id_of(partition));
+        Some((Source { partition: partition.clone(), leader }, Candidates { spans, is_overdue }))
+    }
+
+    /// Frees what is deleted, and measures the rest.
+    fn survey(&mut self, all: &[Arc<Partition>], candidates: &[Candidates]) -> Option<Survey> {
+        let size = |partition: &Arc<Partition>| partition.log().figures().size_bytes();
+        let log_bytes = all.iter().map(size).sum();
+        let tiered_bytes = all.iter().filter(|partition| is_evictable(partition)).map(size).sum();
+        let expendable_bytes =
+            candidates.iter().flat_map(|log| &log.spans).map(|span| span.bytes).sum();
+        self.replicas.logs().free_deleted_segments(&self.dir);
+        let mut survey = Survey { disk: self.usage()?, log_bytes, tiered_bytes, expendable_bytes };
+        // The journal keeps recent segments open, with their space. Emptying it costs syncs.
+        let tolerance = i128::from(survey.disk.total_bytes / 100);
+        let lowest =
+            self.state.other_bytes_min.filter(|min| survey.other_bytes() <= min + tolerance);
+        if lowest.is_none() {
+            // A directory that fails reports that by itself.
+            self.dir.empty_journal().ok()?;
+            self.replicas.logs().free_deleted_segments(&self.dir);
+            survey.disk = self.usage()?;
+        }
+        self.state.other_bytes_min = Some(survey.other_bytes().min(lowest.unwrap_or(i128::MAX)));
+        Some(survey)
+    }
+
+    fn problem(&self) -> Option<String> {
+        let is_lasting =
+            |(since_ms, _): &(u64, Survey)| monotonic_ms() >= since_ms + REPORTED_AFTER_MS;
+        let (_, survey) = self.state.shortage.filter(is_lasting)?;
+        let (dir, percent) = (self.dir.path().display(), survey.disk.used_percent());
+        let cause = if self.state.relief.is_insufficient() {
+            let size = size_text(survey.expendable_bytes as f64);
+            format!("only {size} may go early")
+        } else {
+            "it waits for leaders to delete, or for uploads to the bucket".to_owned()
+        };
+        Some(format!(
+            "the disk of {dir} is {percent}% full, and retention.min.ms has not brought it below \
+             {SHORT_PERCENT}%: {cause}"
+        ))
+    }
+}
+
+fn id_of(partition: &Partition) -> (TopicId, i32) {
+    (partition.topic_id(), partition.topic_partition().partition)
+}
+
+fn is_evictable(partition: &Partition) -> bool {
+    let tiering = partition.log().tiering();
+    tiering.is_enabled && !tiering.is_copy_disabled
+}
