@@ -285,7 +285,7 @@ impl Figures {
                 ("repaired_ranges", "Damaged parts of logs that were repaired", {
                     metrics.repaired_ranges.get()
                 }),
-                ("isr_shrinks", "Replicas that left the ISRs of local leaders", {
+                ("isr_shrinks", "Replicas that local leaders removed from their ISRs", {
                     metrics.isr_shrinks.get()
                 }),
                 ("isr_expands", "Replicas that joined the ISRs of local leaders", {

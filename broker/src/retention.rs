@@ -72,6 +72,10 @@ impl RetentionWatch {
 
     /// What would go from this log directory if its disk ran short.
     pub(crate) fn expendable_bytes(&self, dir: &Path) -> u64 {
+        // A disk that stays short evidently does not get them.
+        if self.problems.lock().contains_key(dir) {
+            return 0;
+        }
         self.figures.lock().expendable_bytes(dir)
     }
 

@@ -139,7 +139,8 @@ def open_transaction(site: Site) -> None:
 def tiered_topic(site: Site) -> None:
     bucket = Path(site.servers.base, "bucket")
     bucket.mkdir()
-    start(site, 1, f"bucket.url={bucket}", "bucket.backup.interval.ms=200", "bucket.object.ms=200")
+    times = "bucket.backup.interval.ms", "bucket.object.ms", "remote.log.manager.task.interval.ms"
+    start(site, 1, f"bucket.url={bucket}", *(f"{key}=200" for key in times))
     tiered = {"remote.storage.enable": "true", "local.retention.ms": 1}
     for topic in "orders", "control":
         site.create(topic, [[1]], held_for("billing") | tiered)

@@ -10,6 +10,7 @@ use ottla_metadata::config::broker::BrokerConfig;
 use ottla_storage::dir::ownership;
 use ottla_storage::disk::files::FileSystem;
 use ottla_storage::error::StorageError;
+use ottla_storage::log_config::LogConfig;
 use ottla_storage::log_manager::{LogManager, LogManagerConfig};
 use ottla_storage::trusted_clock::TrustedClock;
 
@@ -54,6 +55,8 @@ pub(super) fn manager_config(config: &BrokerConfig) -> LogManagerConfig {
     LogManagerConfig {
         recovery_threads_per_dir: recovery_threads.unwrap_or(1).max(1),
         flush_threads_per_dir: FLUSH_THREADS_PER_DIR,
+        // A log deletes nothing until it has its topic's config.
+        default_config: Arc::new(LogConfig { cleanup_delete: false, ..LogConfig::default() }),
         journal_bytes_max: config.logs.log_journal_bytes,
         trash_retention_ms: config.logs.log_trash_retention_ms,
         producer_id_expiration_ms: config.logs.producer_id_expiration_ms,

@@ -108,6 +108,12 @@ fn configs_reach_the_log_manager_and_its_cleaner() {
 }
 
 #[test]
+fn a_log_deletes_nothing_before_it_has_the_config_of_its_topic() {
+    let config = manager_config(&broker(&[])).default_config;
+    assert!(!config.cleanup_delete && !config.cleanup_compact);
+}
+
+#[test]
 fn configs_reach_sockets_and_fetchers() {
     check! { |set: Settings<'_>| socket_options(&broker(set));
         "socket.listen.backlog.size" = "70000" => backlog == 70_000,

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use ottla_common::tasks;
 use ottla_protocol::ErrorCode;
-use ottla_protocol::additions::{SPARE_BYTES_TAG, tagged_field};
+use ottla_protocol::additions::{EXPENDABLE_BYTES_TAG, SPARE_BYTES_TAG, tagged_field};
 use ottla_protocol::messages::describe_log_dirs::request::DescribableLogDirTopic;
 use ottla_protocol::messages::describe_log_dirs::response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
@@ -83,13 +83,14 @@ fn describe_all(context: &Context, request: &DescribeLogDirsRequest) -> Describe
             (log, describe_future(log, of.as_deref()))
         });
         // Before the volume, so that bytes that are freed meanwhile do not count as used.
-        let spare = is_for_broker.then(|| {
-            let expendable = context.parts.retention.expendable_bytes(dir.path());
-            manager.reclaimable_bytes(dir).saturating_add(expendable).to_be_bytes()
-        });
+        let spare = is_for_broker.then(|| manager.reclaimable_bytes(dir).to_be_bytes());
         let mut described = describe(dir, current.chain(futures));
         let spare = spare.map(|bytes| tagged_field(SPARE_BYTES_TAG, &bytes));
         described.unknown_tagged_fields.extend(spare);
+        if is_for_broker {
+            let bytes = context.parts.retention.expendable_bytes(dir.path()).to_be_bytes();
+            described.unknown_tagged_fields.push(tagged_field(EXPENDABLE_BYTES_TAG, &bytes));
+        }
         described
     });
     let effective = context.parts.dynamic.at(&context.image);

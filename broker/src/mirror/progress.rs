@@ -35,7 +35,7 @@ pub(super) struct SourceOffsets {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Expiry {
     pub before: i64,
-    /// The copy's start and `retention.ms` (or a lower `retention.min.ms`) when that was found out.
+    /// The copy's start and `retention.ms` when that was found out.
     pub start: i64,
     pub retention_ms: i64,
     pub seen_at: Instant,

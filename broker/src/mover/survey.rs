@@ -13,7 +13,7 @@ use ottla_metadata::image::{MetadataImage, PartitionImage, TopicImage};
 use ottla_moves::survey::{
     Availability, Disk, MeasuredLog, MoveLimits, Survey, SurveyedBroker, SurveyedPartition,
 };
-use ottla_protocol::additions::{SPARE_BYTES_TAG, array_of};
+use ottla_protocol::additions::{EXPENDABLE_BYTES_TAG, SPARE_BYTES_TAG, array_of};
 use ottla_protocol::messages::describe_log_dirs::DescribeLogDirsRequest;
 use ottla_protocol::messages::describe_log_dirs::response::DescribeLogDirsResult;
 use tokio::time::timeout;
@@ -80,13 +80,14 @@ impl Surveyor {
 
 /// A volume of unknown size has no room.
 fn disk(dir: &DescribeLogDirsResult) -> Disk {
-    let spare = array_of(&dir.unknown_tagged_fields, SPARE_BYTES_TAG).map_or(0, i64::from_be_bytes);
+    let bytes = |tag| array_of(&dir.unknown_tagged_fields, tag).map_or(0, i64::from_be_bytes);
     let logs = dir.topics.iter().flat_map(|topic| &topic.partitions);
     let total_bytes = dir.total_bytes.max(0);
     Disk {
         log_dir: dir.log_dir.to_string(),
         total_bytes,
-        free_bytes: dir.usable_bytes.saturating_add(spare).clamp(0, total_bytes),
+        free_bytes: dir.usable_bytes.saturating_add(bytes(SPARE_BYTES_TAG)).clamp(0, total_bytes),
+        expendable_bytes: bytes(EXPENDABLE_BYTES_TAG).clamp(0, total_bytes),
         log_bytes: logs.map(|log| log.partition_size).sum(),
         is_cordoned: dir.is_cordoned,
     }

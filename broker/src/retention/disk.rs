@@ -171,7 +171,10 @@ impl Disk {
     /// Frees what is deleted, and measures the rest.
     fn survey(&mut self, all: &[Arc<Partition>], candidates: &[Candidates]) -> Option<Survey> {
         let size = |partition: &Arc<Partition>| partition.log().figures().size_bytes();
-        let log_bytes = all.iter().map(size).sum();
+        let mut arriving = self.replicas.logs().futures();
+        arriving.retain(|log| Arc::ptr_eq(log.dir(), &self.dir));
+        let log_bytes =
+            all.iter().map(size).chain(arriving.iter().map(|log| log.size_bytes())).sum();
         let tiered_bytes = all.iter().filter(|partition| is_evictable(partition)).map(size).sum();
         let expendable_bytes =
             candidates.iter().flat_map(|log| &log.spans).map(|span| span.bytes).sum();
@@ -198,7 +201,7 @@ impl Disk {
         let (dir, percent) = (self.dir.path().display(), survey.disk.used_percent());
         let cause = if self.state.relief.is_insufficient() {
             let size = size_text(survey.expendable_bytes as f64);
-            format!("only {size} may go early")
+            format!("only {size} is older than that, and not needed by a group in retention.groups")
         } else {
             "it waits for leaders to delete, or for uploads to the bucket".to_owned()
         };

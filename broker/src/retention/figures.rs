@@ -60,8 +60,10 @@ fn measure(all: &[Arc<Partition>], known: &FirstTimestamps) -> (Figures, FirstTi
             continue;
         }
         let (local, is_leader) = (log.figures(), partition.is_leader());
-        let bytes: u64 = log.expendable(is_leader).iter().map(|span| span.bytes).sum();
-        *figures.expendable_bytes.entry(local.dir.path().to_owned()).or_default() += bytes;
+        if partition.elected().leader.is_some() {
+            let bytes: u64 = log.expendable(is_leader).iter().map(|span| span.bytes).sum();
+            *figures.expendable_bytes.entry(local.dir.path().to_owned()).or_default() += bytes;
+        }
         let start = local.offsets.start;
         if !is_leader || start >= local.offsets.high_watermark {
             continue;

@@ -28,6 +28,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 struct Waiting {
     partition: Arc<Partition>,
     is_leader: bool,
+    due_before: i64,
 }
 
 type ByGroup<'a> = BTreeMap<String, Vec<&'a Waiting>>;
@@ -52,9 +53,9 @@ impl Waiting {
             return None;
         }
         let (groups, is_leader) = (config.named_groups(), partition.is_leader());
-        let waits = !groups.is_empty() && log.waits_for_groups(is_leader);
-        log.with_holds(|holds| holds.keep_only(if waits { groups } else { &[] }));
-        waits.then(|| Self { partition: partition.clone(), is_leader })
+        let due_before = if groups.is_empty() { None } else { log.due_before(is_leader) };
+        log.with_holds(|holds| holds.keep_only(if due_before.is_some() { groups } else { &[] }));
+        Some(Self { partition: partition.clone(), is_leader, due_before: due_before? })
     }
 
     fn note(&self, group: &str, answer: Answer, asked_at_ms: u64) {
@@ -131,14 +132,14 @@ async fn send(peers: &Peers, to: BrokerId, questions: &[Question]) -> Option<Vec
 
 fn warnings(all: &[Waiting]) -> Vec<HoldWarning> {
     let mut counts: BTreeMap<_, usize> = BTreeMap::new();
-    for Waiting { partition, .. } in all.iter().filter(|waiting| waiting.is_leader) {
+    for Waiting { partition, due_before, .. } in all.iter().filter(|waiting| waiting.is_leader) {
         let has_limit = partition.log().config().retention_bytes >= 0;
         partition.log().with_holds(|holds| {
             for (group, answer) in holds.answers() {
                 let cause = match answer {
                     Answer::NoOffset => HoldCause::NoOffset,
                     Answer::Unavailable => HoldCause::Unavailable,
-                    Answer::Offset(_) if has_limit => continue,
+                    Answer::Offset(offset) if has_limit || offset >= *due_before => continue,
                     Answer::Offset(_) => HoldCause::NoSizeLimit,
                 };
                 let topic = partition.topic_partition().topic.to_string();

@@ -3,6 +3,7 @@
 
 pub use ottla_protocol::compression::TargetCompression;
 use ottla_protocol::record_batch::TimestampType;
+use ottla_retention::disk;
 
 const DAY_MS: i64 = 24 * 60 * 60 * 1000;
 
@@ -107,6 +108,12 @@ impl LogConfig {
     /// Whether a short disk may delete segments early.
     pub fn has_min_age(&self) -> bool {
         self.cleanup_delete && self.retention_min_ms >= 0
+    }
+
+    /// About how large a segment gets in a log of this size.
+    pub(crate) fn planned_segment_bytes(&self, log_bytes: u64) -> u64 {
+        let bytes_max = u64::from(self.segment_bytes);
+        if self.has_min_age() { bytes_max.min(disk::segment_bytes(log_bytes)) } else { bytes_max }
     }
 
     /// The groups for which retention waits.

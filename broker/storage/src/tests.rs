@@ -23,6 +23,7 @@ mod reading;
 mod recovery;
 mod repair;
 mod search;
+mod short_disk;
 mod together;
 mod transactions;
 mod volatile_disk;

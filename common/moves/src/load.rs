@@ -29,6 +29,7 @@ pub(crate) struct Place {
     /// An index into the broker's disks.
     disk: usize,
     needed: i64,
+    /// Without deleting records early.
     pub room: i64,
 }
 
@@ -58,7 +59,7 @@ impl BrokerLoad<'_> {
         (needed <= room || partition.complete.contains(&self.id)).then_some(Place {
             disk,
             needed,
-            room,
+            room: room - self.broker.disks.get(disk)?.expendable_bytes,
         })
     }
 

@@ -53,11 +53,13 @@ impl SurveyedBroker {
 pub struct Disk {
     pub log_dir: String,
     pub total_bytes: i64,
-    /// Includes what the broker deletes when it needs the space: spare copies in the trash, and
-    /// records beyond `retention.min.ms`.
+    /// Includes the spare copies in the trash, which the broker deletes when it needs the space.
     pub free_bytes: i64,
     /// The size of the replicas on it.
     pub log_bytes: i64,
+    /// The part of them that `retention.min.ms` lets go early. It counts as room, since such topics
+    /// keep any disk above the limit.
+    pub expendable_bytes: i64,
     pub is_cordoned: bool,
 }
 
@@ -69,7 +71,8 @@ impl Disk {
 
     /// How many more bytes fit below the ceiling once `incoming` have arrived; negative above it.
     pub(crate) fn room(&self, incoming: i64, ceiling: Ceiling) -> i64 {
-        let room = self.free_bytes - self.total_bytes / 100 * (100 - ceiling.percent);
+        let room = self.free_bytes + self.expendable_bytes
+            - self.total_bytes / 100 * (100 - ceiling.percent);
         let negligible = self.total_bytes / NEGLIGIBLE_SHARE - self.log_bytes;
         let negligible = negligible.min(self.free_bytes / 2);
         let is_exempt = ceiling.admits_negligible && negligible >= incoming;

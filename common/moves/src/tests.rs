@@ -137,6 +137,16 @@ fn a_log_that_a_broker_still_has_needs_no_room_again() {
 }
 
 #[test]
+fn records_that_may_go_early_are_room_but_not_shown_as_free() {
+    let mut site = Site::new("aa", &[&[1]]);
+    site.broker(2).disks[0].free_bytes = 17 * GB;
+    site.broker(2).disks[0].expendable_bytes = 3 * GB;
+    assert!(site.drain(1).unwrap_err().contains("83 % of"));
+    site.broker(2).disks[0].expendable_bytes = 30 * GB;
+    assert_eq!(site.drain(1), Ok(None));
+}
+
+#[test]
 fn small_logs_move_on_a_disk_that_other_files_have_filled() {
     let mut site = Site::new("aa", &[&[1]]);
     site.broker(2).disks[0].free_bytes = 5 * GB;

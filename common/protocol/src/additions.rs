@@ -39,9 +39,10 @@ pub const MIRROR_PEER_TAG: u32 = 10_201;
 pub const BUCKET_TAG: u32 = 10_470;
 
 // DescribeLogDirs response.
-/// In each directory, for brokers: the bytes of spare copies, removed files and segments that may
-/// go early, as a `u64`.
+/// In each directory, for brokers: the bytes of spare copies and removed files, as a `u64`.
 pub const SPARE_BYTES_TAG: u32 = 10_000;
+/// Likewise: the bytes of the segments that `retention.min.ms` lets go early.
+pub const EXPENDABLE_BYTES_TAG: u32 = 10_001;
 
 // DeleteTopics.
 pub const TRASH_TAG: u32 = 10_000;

@@ -199,6 +199,7 @@ impl Cluster {
         let brokers = brokers.map(|(broker, used)| {
             let disks = broker.volumes.iter().zip(used).enumerate().filter(|_| broker.is_up);
             let disks = disks.map(|(number, (volume, log_bytes))| Disk {
+                expendable_bytes: 0,
                 log_dir: number.to_string(),
                 total_bytes: volume.total_bytes,
                 free_bytes: (volume.total_bytes - volume.foreign_bytes - log_bytes).max(0),

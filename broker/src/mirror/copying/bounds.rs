@@ -58,9 +58,7 @@ async fn explain_starts(link: &Link, source: &Source, led: &[Led]) {
         }
         let name = partition.topic_partition();
         let config = link.local.dynamic.topic(&image, &name.topic);
-        // A short disk may have deleted all that is older than the floor.
-        let ages_ms = [config.retention_ms, config.retention_min_ms];
-        let retention_ms = ages_ms.into_iter().filter(|ms| *ms >= 0).min().unwrap_or(-1);
+        let retention_ms = config.retention_ms;
         let is_known = progress.expiry().is_some_and(|known| {
             (known.start, known.retention_ms) == (start, retention_ms)
                 && (known.before >= start || known.seen_at.elapsed() < EXPIRY_INTERVAL)

@@ -13,7 +13,8 @@ use ottla_metadata::config::describe::describe_topic;
 use ottla_metadata::config::dynamic::{AlterOp, Alteration, Refusal};
 use ottla_metadata::config::portability::in_kafkas_terms;
 use ottla_metadata::config::retention::{
-    RETENTION_GROUPS, RETENTION_MIN_MS, SWITCHED_OFF, adds_groups, broker_default, is_hold_or_floor,
+    RETENTION_GROUPS, RETENTION_MIN_MS, SWITCHED_OFF, adds_groups, broker_default, group_ids,
+    is_hold_or_floor,
 };
 use ottla_protocol::ErrorCode;
 
@@ -166,6 +167,10 @@ fn wanted<'a>(config: &SourceConfig, here: &Here<'a>) -> Wanted<'a> {
             || is_hold_or_floor(key) && !is_safer(key, value, effective);
         return if is_as_good { Wanted::AsItIs } else { Wanted::Own(effective) };
     }
+    if here.keeps_more && key == RETENTION_GROUPS {
+        let all: BTreeSet<_> = group_ids(effective).chain(group_ids(value)).collect();
+        return Wanted::Override(Some(Vec::from_iter(all).join(",")));
+    }
     let wanted = (*is_set || default != Some(value)).then_some(value);
     if wanted == set_here { Wanted::AsItIs } else { Wanted::Override(wanted.cloned()) }
 }
@@ -206,8 +211,18 @@ fn changes(
     for (key, refusal) in drop_refused(&mut changes, here.overrides, check) {
         let text = format!("{key} of topic {topic} is not copied: {}", refusal.message());
         problems.push(Aspect::Configs.different(text).of(topic));
+        if key == RETENTION_GROUPS {
+            changes.retain(|change| !shortens_age(change, here));
+        }
     }
     changes
+}
+
+/// The source may keep records only briefly because its groups hold them.
+fn shortens_age((key, value): &(String, Option<String>), here: &Here<'_>) -> bool {
+    let default = here.defaults.get(key);
+    let ages = here.overrides.get(key).or(default).zip(value.as_ref().or(default));
+    key == "retention.ms" && ages.is_some_and(|(now, next)| is_safer(key, now, next))
 }
 
 /// The hold and the floor are valid only together with the other configs. Removes their changes
@@ -217,8 +232,13 @@ fn drop_refused(
     current: &Overrides,
     check: impl Fn(&Overrides) -> Result<(), Refusal>,
 ) -> Vec<(&'static str, Refusal)> {
-    let mut refused = Vec::new();
-    for key in [RETENTION_MIN_MS, RETENTION_GROUPS] {
+    let (mut refused, mut keys) = (Vec::new(), [RETENTION_MIN_MS, RETENTION_GROUPS]);
+    // Switching the floor off is safe by itself.
+    if changes.iter().any(|(key, value)| key == RETENTION_MIN_MS && value.as_deref() == Some("-1"))
+    {
+        keys.reverse();
+    }
+    for key in keys {
         let Some(index) = changes.iter().position(|(name, _)| name == key) else { continue };
         let mut next = current.clone();
         for (name, value) in &*changes {
@@ -379,6 +399,16 @@ mod tests {
         }
         assert!(is_safer(RETENTION_GROUPS, "a,b", "b") && !is_safer(RETENTION_GROUPS, "b", "a,b"));
         assert!(is_safer(RETENTION_MIN_MS, "6", "5") && !is_safer(RETENTION_MIN_MS, "6", "-1"));
+    }
+
+    #[test]
+    fn a_standby_adds_groups_and_a_lower_age_is_recognized() {
+        let defaults = &overrides(&[("retention.ms", "7")]);
+        let (overrides, own) = (&overrides(&[(RETENTION_GROUPS, "a,b")]), &BTreeSet::new());
+        let here = Here { defaults, overrides, own, keeps_more: true };
+        assert_eq!(wanted(&config(RETENTION_GROUPS, "c,b", true), &here), set("a,b,c"));
+        let shortens = |ms: &str| shortens_age(&("retention.ms".into(), Some(ms.into())), &here);
+        assert_eq!(["6", "8", "-1"].map(shortens), [true, false, false]);
     }
 
     #[test]

@@ -50,16 +50,18 @@ impl UnifiedLog {
         act(&mut self.local().holds())
     }
 
-    /// Whether the offsets of the groups in `retention.groups` matter now. May wait for the disk.
-    pub(crate) fn waits_for_groups(&self, is_leader: bool) -> bool {
-        if !is_leader {
-            return !self
-                .beyond_min_age(self.local().retention_limits(true).without_groups())
-                .is_empty();
-        }
-        let limits = self.retention_limits().concerning_groups();
-        self.estimate_start(limits, self.remote_risk().concerns_groups_before)
-            > self.log_start_offset()
+    /// The end of the records for which the groups in `retention.groups` matter now, if there are
+    /// any. May wait for the disk.
+    pub(crate) fn due_before(&self, is_leader: bool) -> Option<i64> {
+        let offset = if is_leader {
+            let limits = self.retention_limits().concerning_groups();
+            self.estimate_start(limits, self.remote_risk().concerns_groups_before)
+        } else {
+            self.beyond_min_age(self.local().retention_limits(true).without_groups())
+                .last()?
+                .end_offset
+        };
+        (offset > self.log_start_offset()).then_some(offset)
     }
 
     /// The segments that a short disk may ask for. May wait for the disk.

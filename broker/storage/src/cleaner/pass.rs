@@ -216,7 +216,7 @@ impl Pass<'_> {
         // Reading the keys has used up the first tracker, and rewriting starts at the log's start.
         self.transactions = CleanedTransactions::new(aborted_entries(&segments, 0, rewritten_to));
         let limits = MergeLimits {
-            segment_bytes: u64::from(self.config.segment_bytes),
+            segment_bytes: self.config.planned_segment_bytes(self.log.size_bytes()),
             index_bytes: u64::from(self.config.segment_index_bytes),
         };
         let candidates: Vec<MergeCandidate> =

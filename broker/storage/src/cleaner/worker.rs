@@ -270,7 +270,7 @@ impl Shared {
         let pause_ms = took_ms.max(self.config.backoff_ms);
         // A short disk repeats its request within a second.
         let for_retention_ms = log.cleaning().is_interrupted().then_some(2_000);
-        let pause_ms = is_failed.then_some(pause_ms).or(for_retention_ms);
+        let pause_ms = for_retention_ms.or(is_failed.then_some(pause_ms));
         log.cleaning().end(pause_ms.map(|pause_ms| ended_ms.saturating_add(pause_ms)));
         report(log, result, took_ms);
         // Retention had to wait during the pass. Without a trusted clock, it ignores

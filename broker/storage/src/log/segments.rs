@@ -112,11 +112,7 @@ impl SegmentWriter {
         let create = || {
             let segment = Segment::create(file_system, path, base_offset, now_ms)?;
             if config.preallocate {
-                let early = config
-                    .has_min_age()
-                    .then(|| ottla_retention::disk::segment_bytes(self.list.size_bytes()));
-                let bytes = u64::from(config.segment_bytes).min(early.unwrap_or(u64::MAX));
-                segment.file().reserve(bytes)?;
+                segment.file().reserve(config.planned_segment_bytes(self.list.size_bytes()))?;
             }
             Ok(segment)
         };

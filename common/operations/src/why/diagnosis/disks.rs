@@ -20,7 +20,9 @@ const RELIEVED_PERCENT: u64 = 10;
 
 const FREE_SPACE: &str = "Make room: lower the retention of the largest topics (of tiered ones \
                           only local.retention.*), purge deleted topics, \
-                          move partitions away, or enlarge the disk.";
+                          move partitions away, or enlarge the disk. If a topic has \
+                          retention.groups, let those groups catch up instead: a lower \
+                          retention.bytes deletes their unread records.";
 
 pub(super) fn dirs(evidence: &Evidence) -> impl Iterator<Item = (i32, &DirReport)> {
     let brokers = evidence.brokers.iter().filter(|(id, _)| evidence.depends_on(**id));
