@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_common::shutdown::Shutdown;
+use ottla_common::types::TopicId;
 use ottla_common::{panics, tasks};
 use ottla_diagnostics::losses::HoldWarning;
 use parking_lot::Mutex;
@@ -122,6 +123,10 @@ impl RetentionWatch {
         *is_idle = all.is_empty();
         all
     }
+}
+
+fn id_of(partition: &Partition) -> (TopicId, i32) {
+    (partition.topic_id(), partition.topic_partition().partition)
 }
 
 fn spawn(background: &Shutdown, task: impl Future<Output = ()> + Send + 'static) {

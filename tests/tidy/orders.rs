@@ -79,6 +79,7 @@ const OPERATIONS: Order = &[
     ("users", &["error"]),
     ("losses", &["history"]),
     ("size_limit", &["history"]),
+    ("retained", &["record_offsets"]),
     ("lag", &["history", "record_offsets"]),
     ("offset_reset", &["lag"]),
     ("connect", &["lag", "registry"]),

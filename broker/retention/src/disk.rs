@@ -1,5 +1,7 @@
 //! When a disk is short, and how large segments may be if it is to free space in time.
 
+use std::ops::Range;
+
 use serde::{Deserialize, Serialize};
 
 use crate::limits::{SHORT_PERCENT, TARGET_PERCENT};
@@ -50,11 +52,23 @@ pub fn segment_bytes(log_bytes: u64) -> u64 {
     (log_bytes / LOG_SHARE).max(SEGMENT_BYTES_MIN)
 }
 
-/// Whether such a segment rolls before it grows by `added`.
-pub fn rolls_early(bytes: u64, added: u64, log_bytes: impl FnOnce() -> u64) -> bool {
-    // The log's size takes a visit to each segment, so it is asked for in steps.
-    let (grown, step) = (bytes + added, bytes.max(SEGMENT_BYTES_MIN).next_power_of_two() / 16);
-    bytes > 0 && grown / step > bytes / step && grown >= segment_bytes(log_bytes())
+/// Decides when such a segment rolls. The log's size takes a visit to each segment, so it is asked
+/// for only in steps.
+#[derive(Debug, Default)]
+pub struct EarlyRoll {
+    /// The sizes of the active segment that need no further check.
+    checked: Range<u64>,
+}
+
+impl EarlyRoll {
+    pub fn is_due(&mut self, bytes: u64, added: u64, log_bytes: impl FnOnce() -> u64) -> bool {
+        let grown = bytes + added;
+        if bytes == 0 || grown < SEGMENT_BYTES_MIN || self.checked.contains(&grown) {
+            return false;
+        }
+        self.checked = grown..segment_bytes(log_bytes()).min(grown + grown / 8);
+        self.checked.is_empty()
+    }
 }
 
 #[cfg(test)]
@@ -63,15 +77,20 @@ mod tests {
 
     #[test]
     fn a_growing_log_gets_few_segments_and_none_is_a_large_part_of_it() {
-        let (mut active, mut rolls) = (0, 0);
+        let (mut active, mut rolls, mut roll) = (0, 0, EarlyRoll::default());
         for log_bytes in (0..10 << 30).step_by(1 << 20) {
-            if rolls_early(active, 1 << 20, || log_bytes) {
+            if roll.is_due(active, 1 << 20, || log_bytes) {
                 (active, rolls) = (0, rolls + 1);
             }
             active += 1 << 20;
             assert!(active <= log_bytes / 16 + (1 << 20));
         }
         assert!(rolls < 200, "{rolls}");
+    }
+
+    #[test]
+    fn a_large_segment_from_before_the_config_takes_no_young_record() {
+        assert!(EarlyRoll::default().is_due(43_000_000, 1, || 43_000_000));
     }
 
     #[test]

@@ -368,14 +368,16 @@ impl Position {
 
     fn observe_misses(&mut self, seen: &Observation<'_>, came_from: i64) {
         let offset = seen.progress.offset;
-        // The leader's come first, since they have their ages. A new leader may have more records.
+        // The leader's come first, since they have their ages.
         let mut misses: Vec<Miss> =
             seen.misses().filter(|miss| miss.start > self.settled).cloned().collect();
-        misses.extend(self.misses_ahead.drain(..).filter(|miss| miss.start <= seen.log.start));
+        misses.append(&mut self.misses_ahead);
         misses.sort_by_key(|miss| (miss.offset, miss.start));
         misses.dedup_by_key(|miss| (miss.offset, miss.start));
         for miss in misses {
-            let has_jumped = spans(self.settled.min(came_from)..offset, &miss);
+            // A new leader may still have the records.
+            let has_jumped =
+                miss.start <= seen.log.start && spans(self.settled.min(came_from)..offset, &miss);
             if miss.group.is_some() || (has_jumped && !seen.has_read_past(&miss)) {
                 self.lose(miss.offset..miss.start, miss.count, seen);
             } else if miss.offset >= offset && self.misses_ahead.len() < EVENTS_MAX {

@@ -42,7 +42,7 @@ struct Freeing {
     other_bytes: i128,
     /// At the last survey.
     log_bytes: u64,
-    deleted_bytes: u64,
+    unfreed_bytes: u64,
 }
 
 /// What one disk remembers from survey to survey.
@@ -57,6 +57,14 @@ impl Relief {
         self.lasting = None;
     }
 
+    /// The trash has given these bytes in place of those that [`Self::bytes_to_delete`] asked for.
+    pub fn note_emptied(&mut self, bytes: u64) {
+        if let Some(freeing) = &mut self.freeing {
+            freeing.other_bytes -= i128::from(bytes);
+            freeing.unfreed_bytes += bytes;
+        }
+    }
+
     /// Whether all that may go would not end the shortage.
     pub fn is_insufficient(&self) -> bool {
         self.lasting.is_some()
@@ -66,10 +74,12 @@ impl Relief {
     pub fn expected(&mut self, survey: &Survey, now_ms: u64) -> DiskUsage {
         self.freeing.take_if(|freeing| now_ms >= freeing.until_ms);
         let Some(freeing) = &mut self.freeing else { return survey.disk };
-        freeing.deleted_bytes += freeing.log_bytes.saturating_sub(survey.log_bytes);
+        freeing.unfreed_bytes += freeing.log_bytes.saturating_sub(survey.log_bytes);
         freeing.log_bytes = survey.log_bytes;
         let rise = u64::try_from(survey.other_bytes() - freeing.other_bytes).unwrap_or(0);
-        survey.disk.after_freeing(rise.min(freeing.deleted_bytes))
+        // Once the space has shown, a later rise has another cause.
+        freeing.unfreed_bytes = freeing.unfreed_bytes.min(rise);
+        survey.disk.after_freeing(freeing.unfreed_bytes)
     }
 
     pub fn bytes_to_delete(&mut self, survey: &Survey, now_ms: u64) -> u64 {
@@ -93,7 +103,7 @@ impl Relief {
         };
         if bytes > 0 && is_all_freed {
             let (until_ms, other_bytes) = (now_ms + FREEING_MS, survey.other_bytes());
-            self.freeing = Some(Freeing { until_ms, other_bytes, log_bytes, deleted_bytes: 0 });
+            self.freeing = Some(Freeing { until_ms, other_bytes, log_bytes, unfreed_bytes: 0 });
         }
         bytes
     }
@@ -157,6 +167,22 @@ mod tests {
         assert_eq!(relief.bytes_to_delete(&survey(91, 82, 50), 0), 11);
         assert_eq!(relief.bytes_to_delete(&survey(91, 71, 39), 30_000), 0);
         assert_eq!(relief.bytes_to_delete(&survey(98, 71, 39), 30_000), 7);
+    }
+
+    #[test]
+    fn space_that_has_been_freed_is_not_expected_again() {
+        let mut relief = Relief::default();
+        assert_eq!(relief.bytes_to_delete(&survey(99, 90, 50), 0), 19);
+        assert_eq!(relief.bytes_to_delete(&survey(80, 71, 31), 200), 0);
+        assert_eq!(relief.bytes_to_delete(&survey(86, 71, 31), 400), 6);
+    }
+
+    #[test]
+    fn an_emptied_trash_is_waited_for() {
+        let mut relief = Relief::default();
+        assert_eq!(relief.bytes_to_delete(&survey(86, 76, 50), 0), 6);
+        relief.note_emptied(10);
+        assert_eq!(relief.bytes_to_delete(&survey(86, 76, 50), 200), 0);
     }
 
     #[test]

@@ -112,8 +112,9 @@ impl Positions {
             let observe = |followed: &mut Followed| followed.observe(findings, stands);
             let (partitions, losses): (Vec<_>, Vec<_>) = of_topic.iter_mut().map(observe).unzip();
             let [Followed { read, .. }, ..] = &*of_topic else { continue };
-            self.lost_offsets += losses.iter().map(|loss| loss.expired.unsigned_abs()).sum::<u64>();
             let is_named = of_topic.iter().any(|followed| followed.position.is_named());
+            let lost = |loss: &NewLoss| loss.expired + if is_named { loss.trimmed } else { 0 };
+            self.lost_offsets += losses.iter().map(lost).sum::<i64>().unsigned_abs();
             log_losses(read, is_named, &losses);
             let is_recent = |followed: &Followed| {
                 wall_time_ms.saturating_sub(followed.read.committed_at_ms) < ACTIVE_MS

@@ -125,7 +125,8 @@ impl LagFigures {
                 family.encode_family(&labels)?.encode_gauge(&value)?;
             }
         }
-        let help = "Unread offsets that retention deleted, including those of abandoned groups";
+        let help = "Unread offsets that retention deleted, including those of abandoned groups, \
+                    or that a trim took from a group in retention.groups";
         let mut total =
             encoder.encode_descriptor("lost_offsets", help, None, MetricType::Counter)?;
         total.encode_counter::<NoLabelSet, _, u64>(&self.lost_offsets, None)

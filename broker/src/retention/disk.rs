@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use ottla_common::clock::monotonic_ms;
 use ottla_common::quantities::size_text;
-use ottla_common::types::{BrokerId, TopicId};
+use ottla_common::types::BrokerId;
 use ottla_retention::disk::DiskUsage;
 use ottla_retention::limits::SHORT_PERCENT;
 use ottla_retention::relief::{Candidates, Relief, Survey, oldest_first};
@@ -18,7 +18,7 @@ use tracing::warn;
 
 use super::early::{ReliefRequest, WantedStart};
 use super::leaders::Leaders;
-use super::{RetentionWatch, on_thread};
+use super::{RetentionWatch, id_of, on_thread};
 use crate::peers::Peers;
 use crate::replication::partition::Partition;
 use crate::replication::replica_manager::ReplicaManager;
@@ -128,7 +128,11 @@ impl Disk {
             partition.log().request_eviction();
         }
         let bytes = self.state.relief.bytes_to_delete(&survey, now_ms).min(survey.expendable_bytes);
-        if bytes == 0 || self.dir.free_trash_bytes(expected.excess_bytes()) > 0 {
+        if bytes == 0 {
+            return None;
+        }
+        if let freed @ 1.. = self.dir.free_trash_bytes(expected.excess_bytes()) {
+            self.state.relief.note_emptied(freed);
             return None;
         }
         let starts = oldest_first(&candidates, bytes);
@@ -164,7 +168,7 @@ impl Disk {
     fn candidates(&self, partition: &Arc<Partition>) -> Option<(Source, Candidates)> {
         let leader = partition.elected().leader?;
         let spans = partition.log().expendable(leader == self.broker_id);
-        let is_overdue = self.leaders.is_overdue(leader, id_of(partition));
+        let is_overdue = self.leaders.is_overdue(leader, partition);
         Some((Source { partition: partition.clone(), leader }, Candidates { spans, is_overdue }))
     }
 
@@ -201,7 +205,10 @@ impl Disk {
         let (dir, percent) = (self.dir.path().display(), survey.disk.used_percent());
         let cause = if self.state.relief.is_insufficient() {
             let size = size_text(survey.expendable_bytes as f64);
-            format!("only {size} is older than that, and not needed by a group in retention.groups")
+            format!(
+                "only {size} may go early. The rest is younger, belongs to other topics or \
+                 programs, or is needed by a group in retention.groups"
+            )
         } else {
             "it waits for leaders to delete, or for uploads to the bucket".to_owned()
         };
@@ -210,10 +217,6 @@ impl Disk {
              {SHORT_PERCENT}%: {cause}"
         ))
     }
-}
-
-fn id_of(partition: &Partition) -> (TopicId, i32) {
-    (partition.topic_id(), partition.topic_partition().partition)
 }
 
 fn is_evictable(partition: &Partition) -> bool {

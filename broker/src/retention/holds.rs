@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use tracing::warn;
 
 use super::offsets::{GroupOffsets, Question};
-use super::{RetentionWatch, on_thread};
+use super::{RetentionWatch, id_of, on_thread};
 use crate::peers::Peers;
 use crate::replication::partition::Partition;
 
@@ -113,12 +113,9 @@ async fn ask(offsets: &GroupOffsets, peers: &Peers, coordinator: BrokerId, group
 }
 
 fn questions(groups: &ByGroup<'_>) -> Vec<Question> {
-    let id = |Waiting { partition, .. }: &&Waiting| {
-        (partition.topic_id(), partition.topic_partition().partition)
-    };
     let question = |(group, of_group): (&String, &Vec<&Waiting>)| Question {
         group: group.clone(),
-        partitions: of_group.iter().map(id).collect(),
+        partitions: of_group.iter().map(|waiting| id_of(&waiting.partition)).collect(),
     };
     groups.iter().map(question).collect()
 }

@@ -5,13 +5,15 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use ottla_common::types::{BrokerId, TopicId};
+use ottla_common::types::BrokerId;
 use ottla_common::{panics, tasks};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::early::{EarlyDeletion, Refused, ReliefRequest};
+use super::id_of;
 use crate::peers::Peers;
+use crate::replication::partition::Partition;
 
 /// How long a leader may take, before other logs have to make up for it.
 const ANSWER_TIME: Duration = Duration::from_secs(2);
@@ -49,7 +51,8 @@ impl Leaders {
     }
 
     /// Whether the disk cannot count on room from this partition.
-    pub(super) fn is_overdue(&self, leader: BrokerId, id: (TopicId, i32)) -> bool {
+    pub(super) fn is_overdue(&self, leader: BrokerId, partition: &Partition) -> bool {
+        let id = id_of(partition);
         let answer = self.answers.get(&leader).map(|(_, refused)| refused.as_ref());
         answer.is_some_and(|refused| refused.is_none_or(|ids| ids.contains(&id)))
             || self.sent.get(&leader).is_some_and(|(at, _)| at.elapsed() >= ANSWER_TIME)

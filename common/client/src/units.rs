@@ -154,6 +154,12 @@ fn local_zone() -> Result<TimeZone, String> {
 /// Replaces a unit in the value of a config or quota whose name shows that it is a time or a size:
 /// `retention.ms=7d`, `segment.bytes=2MB`. Returns all other values unchanged.
 pub fn config_value(key: &str, value: &str) -> Result<String, String> {
+    // Kafka's tools put a list in brackets, which would otherwise become part of two names.
+    if key.ends_with("retention.groups")
+        && let Some(list) = value.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'))
+    {
+        return Ok(list.to_owned());
+    }
     let has_unit = value.starts_with(|c: char| c.is_ascii_digit())
         && value.ends_with(|c: char| c.is_ascii_alphabetic());
     let last = key.rsplit('.').next().unwrap_or_default();
@@ -228,6 +234,7 @@ mod tests {
             ("retention.ms", "6m", "360000"),
             ("retention.min.ms", "6h", "21600000"),
             ("retention.groups", "1st,audit", "1st,audit"),
+            ("retention.groups", "[a,b]", "a,b"),
             ("retention.bytes", "2M", "2097152"),
             ("log.retention.hours", "2d", "48"),
             ("segment.bytes", "2MB", "2097152"),

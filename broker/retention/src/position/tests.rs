@@ -426,3 +426,18 @@ fn a_named_group_is_not_at_risk_by_age_and_each_of_its_losses_is_reported() {
         assert_eq!(world.round(), NewLoss { expired: 100, reported: 100, trimmed: 0 });
     }
 }
+
+#[test]
+fn a_miss_outlasts_a_leader_that_deletes_later_and_counts_only_if_it_does() {
+    for (start, lost) in [(500, 400), (0, 0)] {
+        let mut world = World::observed(Members::Subscribed);
+        world.delete_before(500);
+        world.miss(100);
+        assert_eq!(world.round(), NOTHING);
+        (world.history, world.start) = (StartHistory::default(), 0);
+        assert_eq!(world.round(), NOTHING);
+        world.delete_before(start);
+        world.commit(600);
+        assert_eq!(world.round().reported, lost);
+    }
+}

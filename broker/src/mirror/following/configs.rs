@@ -208,50 +208,53 @@ fn changes(
     }
     let current = link.local.image.load().topic(topic).map(|_| here.overrides);
     let check = |next: &Overrides| link.local.admin.check_retention(topic, current, next);
-    for (key, refusal) in drop_refused(&mut changes, here.overrides, check) {
+    for (key, refusal) in drop_refused(&mut changes, here, check) {
         let text = format!("{key} of topic {topic} is not copied: {}", refusal.message());
         problems.push(Aspect::Configs.different(text).of(topic));
         if key == RETENTION_GROUPS {
-            changes.retain(|change| !shortens_age(change, here));
+            changes.retain(|(key, value)| !shortens_age(key, value.as_ref(), here));
         }
     }
     changes
 }
 
 /// The source may keep records only briefly because its groups hold them.
-fn shortens_age((key, value): &(String, Option<String>), here: &Here<'_>) -> bool {
+fn shortens_age(key: &str, value: Option<&String>, here: &Here<'_>) -> bool {
     let default = here.defaults.get(key);
-    let ages = here.overrides.get(key).or(default).zip(value.as_ref().or(default));
-    key == "retention.ms" && ages.is_some_and(|(now, next)| is_safer(key, now, next))
+    let ages = here.overrides.get(key).or(default).zip(value.or(default));
+    ["retention.ms", RETENTION_MIN_MS].contains(&key)
+        && ages.is_some_and(|(now, next)| is_safer(key, now, next))
 }
 
-/// The hold and the floor are valid only together with the other configs. Removes their changes
-/// until `check` passes: first the floor's, which without the hold would delete unread records.
+/// The hold, its size limit and the floor are valid only together with the other configs. Removes
+/// as few of their changes as `check` needs to pass.
 fn drop_refused(
     changes: &mut NewConfigs,
-    current: &Overrides,
+    here: &Here<'_>,
     check: impl Fn(&Overrides) -> Result<(), Refusal>,
-) -> Vec<(&'static str, Refusal)> {
-    let (mut refused, mut keys) = (Vec::new(), [RETENTION_MIN_MS, RETENTION_GROUPS]);
-    // Switching the floor off is safe by itself.
-    if changes.iter().any(|(key, value)| key == RETENTION_MIN_MS && value.as_deref() == Some("-1"))
-    {
-        keys.reverse();
-    }
-    for key in keys {
-        let Some(index) = changes.iter().position(|(name, _)| name == key) else { continue };
-        let mut next = current.clone();
-        for (name, value) in &*changes {
+) -> Vec<(String, Refusal)> {
+    let check_without = |dropped: &[&str]| {
+        let mut next = here.overrides.clone();
+        for (name, value) in changes.iter().filter(|(name, _)| !dropped.contains(&name.as_str())) {
             match value {
                 Some(value) => next.insert(name.clone(), value.clone()),
                 None => next.remove(name),
             };
         }
-        let Err(refusal) = check(&next) else { break };
-        changes.remove(index);
-        refused.push((key, refusal));
-    }
-    refused
+        check(&next)
+    };
+    let Err(refusal) = check_without(&[]) else { return Vec::new() };
+    let all: &[&str] = &[RETENTION_MIN_MS, RETENTION_GROUPS, "retention.bytes"];
+    let both: &[&str] = &[RETENTION_MIN_MS, RETENTION_GROUPS];
+    // Without the hold, a lower floor would delete unread records.
+    let lowers_floor = changes
+        .iter()
+        .any(|(key, value)| key == RETENTION_MIN_MS && shortens_age(key, value.as_ref(), here));
+    let hold = if lowers_floor { both } else { &[RETENTION_GROUPS] };
+    let choices: [&[&str]; 4] = [&[RETENTION_MIN_MS], hold, both, &["retention.bytes"]];
+    let dropped = choices.into_iter().find(|keys| check_without(keys).is_ok()).unwrap_or(all);
+    let refused = changes.extract_if(.., |(key, _)| dropped.contains(&key.as_str()));
+    refused.map(|(key, _)| (key, refusal.clone())).collect()
 }
 
 /// The overrides of topics that are about to be created. Omits those whose configs are not known.
@@ -407,7 +410,7 @@ mod tests {
         let (overrides, own) = (&overrides(&[(RETENTION_GROUPS, "a,b")]), &BTreeSet::new());
         let here = Here { defaults, overrides, own, keeps_more: true };
         assert_eq!(wanted(&config(RETENTION_GROUPS, "c,b", true), &here), set("a,b,c"));
-        let shortens = |ms: &str| shortens_age(&("retention.ms".into(), Some(ms.into())), &here);
+        let shortens = |ms: &str| shortens_age("retention.ms", Some(&ms.into()), &here);
         assert_eq!(["6", "8", "-1"].map(shortens), [true, false, false]);
     }
 
@@ -419,10 +422,30 @@ mod tests {
             }
             Ok(())
         };
+        let (defaults, own) = (&overrides(&SWITCHED_OFF), &BTreeSet::new());
+        let here = Here {
+            defaults,
+            overrides: &overrides(&[(RETENTION_MIN_MS, "8")]),
+            own,
+            keeps_more: false,
+        };
+        let removal = (RETENTION_MIN_MS.to_owned(), None);
+        let mut changes =
+            vec![(RETENTION_GROUPS.to_owned(), Some("a".to_owned())), removal.clone()];
+        drop_refused(&mut changes, &here, check);
+        assert_eq!(changes, [removal]);
+        let held = Here {
+            overrides: &overrides(&[(RETENTION_GROUPS, "a"), ("retention.bytes", "7")]),
+            ..here
+        };
+        let mut changes =
+            ["retention.bytes", "retention.ms"].map(|key| (key.to_owned(), None)).to_vec();
+        drop_refused(&mut changes, &held, check);
+        assert_eq!(changes, [("retention.ms".to_owned(), None)], "a hold keeps its limit");
         for (other, left) in [("retention.bytes", 3), ("segment.ms", 1)] {
             let keys = [RETENTION_GROUPS, RETENTION_MIN_MS, other];
             let mut changes = keys.map(|key| (key.to_owned(), Some("7".to_owned()))).to_vec();
-            let refused = drop_refused(&mut changes, &Overrides::new(), check);
+            let refused = drop_refused(&mut changes, &here, check);
             assert_eq!((changes.len(), refused.len()), (left, 3 - left));
         }
     }

@@ -11,6 +11,7 @@ mod truncation;
 
 use std::sync::Arc;
 
+use ottla_retention::disk::EarlyRoll;
 use tracing::debug;
 
 use super::folder::LogFolder;
@@ -35,6 +36,7 @@ pub(crate) struct LogWriter {
     offsets: Arc<OffsetTracker>,
     epochs: Arc<LeaderEpochCache>,
     producers: ProducerStateManager,
+    early_roll: EarlyRoll,
 }
 
 impl LogWriter {
@@ -46,7 +48,7 @@ impl LogWriter {
         producers: ProducerStateManager,
     ) -> Self {
         let segments = SegmentWriter::new(folder.clone(), segments);
-        Self { folder, segments, offsets, epochs, producers }
+        Self { folder, segments, offsets, epochs, producers, early_roll: EarlyRoll::default() }
     }
 
     pub(crate) fn producers(&mut self) -> &mut ProducerStateManager {

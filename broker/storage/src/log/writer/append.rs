@@ -9,7 +9,6 @@ use ottla_protocol::record_batch::{
     BATCH_HEADER_SIZE, BatchHeader, LOG_OVERHEAD, PatchedHeader, RecordBatch, TimestampType,
     batches,
 };
-use ottla_retention::disk::rolls_early;
 
 use super::super::append_validation::{AppendOrigin, ValidBatch, batch_error};
 use super::super::producers::entry::BatchMetadata;
@@ -318,8 +317,9 @@ impl LogWriter {
         whole.last_offset_delta = i32::try_from(last_offset - base_offset).unwrap_or(i32::MAX);
         whole.max_timestamp = headers.iter().map(|header| header.max_timestamp).max().unwrap_or(-1);
         let active = self.segments.list().active();
-        let rolls_early = config.has_min_age()
-            && rolls_early(active.size(), size as u64, || self.segments.list().size_bytes());
+        let log_bytes = || self.segments.list().size_bytes();
+        let rolls_early =
+            config.has_min_age() && self.early_roll.is_due(active.size(), size as u64, log_bytes);
         if !rolls_early && !active.should_roll(&whole, config, now_ms) {
             return Ok(active);
         }

@@ -19,7 +19,7 @@ const LITTLE_PERCENT: u64 = 2;
 const RELIEVED_PERCENT: u64 = 10;
 
 const FREE_SPACE: &str = "Make room: lower the retention of the largest topics (of tiered ones \
-                          only local.retention.*), purge deleted topics, \
+                          only local.retention.*) or their retention.min.ms, purge deleted topics, \
                           move partitions away, or enlarge the disk. If a topic has \
                           retention.groups, let those groups catch up instead: a lower \
                           retention.bytes deletes their unread records.";

@@ -10,7 +10,8 @@ use crate::why::evidence::{Evidence, PartitionEvidence, names};
 use crate::why::words::{self, capital, command, count, duration};
 
 const CHOOSE: &str = "Decide where it should continue: auto.offset.reset chooses otherwise. If \
-                      records were lost to retention, raise it.";
+                      records were lost to retention, raise it. In a topic with \
+                      retention.min.ms, a short disk may be the cause.";
 const CHOOSE_IN_QUEUE: &str = "If records were lost to retention, raise it. If the group's offset \
                                is beyond the end, reset it.";
 const RAISE_SIZE_LIMIT: &str = "Add consumers, or raise retention.bytes if the disks have room: it \

@@ -108,7 +108,7 @@ pub(crate) async fn run(
             output.line(retained_line(&ages, name, floor_ms))?;
         }
         for (key, value) in set {
-            output.line(format_args!("{key} = {value}"))?;
+            output.line(printable(&format!("{key} = {value}")))?;
         }
         output.rows(
             [
