@@ -221,11 +221,13 @@ impl Pass<'_> {
         };
         let candidates: Vec<MergeCandidate> =
             rewritten.iter().map(|segment| merge_candidate(segment)).collect();
-        let mut rest = rewritten.as_slice();
+        // A replaced segment keeps its file's space while it is held. If all were held to the end,
+        // the pass would need room for a second copy of the log.
+        drop(segments);
+        let mut rest = rewritten.into_iter();
         for count in merge_counts(&candidates, limits) {
-            let (merged, others) = rest.split_at(count.min(rest.len()));
-            self.rewrite(merged)?;
-            rest = others;
+            self.rewrite(&rest.by_ref().take(count).collect::<Vec<_>>())?;
+            self.free_replaced();
         }
         self.log.note_cleaned(end_offset, self.truncations);
         let backoff_ms = i64::try_from(config.backoff_ms).unwrap_or(i64::MAX);
@@ -233,6 +235,15 @@ impl Pass<'_> {
         let next_pass_ms = self.now_ms.saturating_add(pause_ms.max(backoff_ms));
         self.log.cleaning().set_tombstones(KeptTombstones { next_pass_ms, ..self.tombstones });
         Ok(self.done)
+    }
+
+    /// `retention.min.ms` keeps a disk nearly full, so there is no room for the files of replaced
+    /// segments to wait for `file.delete.delay.ms`.
+    fn free_replaced(&self) {
+        if self.config.has_min_age() && self.log.dir().is_filling() {
+            self.log.remove_deleted_files(i64::MAX);
+            self.log.dir().file_system().background().free_all();
+        }
     }
 
     /// Whether the log was not truncated, closed or set to move since the pass began.

@@ -1,11 +1,14 @@
 //! Logs with `retention.min.ms`.
 
+use std::cell::Cell;
+
 use ottla_retention::choice::Unwanted;
 use ottla_retention::disk::DiskUsage;
 
-use super::compaction::{clean, clean_at, put, roll};
+use super::compaction::{RULES, clean, clean_at, put, roll, settings};
 use super::*;
-use crate::cleaner::pass::CleanError;
+use crate::cleaner::pass::{self, CleanError};
+use crate::cleaner::selection::cleanable;
 
 /// Ten records of 100 KB, two in each segment.
 fn written() -> (Fixture, Log) {
@@ -47,4 +50,18 @@ fn compaction_gives_way_to_a_short_disk_and_keeps_segments_small() {
     log.cleaning().end(None);
     clean(&log, NOW_MS);
     assert_eq!(ask(&log, 1001, true), 4);
+}
+
+#[test]
+fn a_compaction_releases_each_segment_when_it_has_replaced_it() {
+    let (_fixture, log) = written();
+    let sources: Vec<_> = log.segments().load().iter().map(Arc::downgrade).collect();
+    let released = Cell::new(0);
+    let spend = |_| {
+        released.set(sources.iter().filter(|source| source.strong_count() == 0).count());
+        true
+    };
+    let part = cleanable(&pass::view(&log).unwrap(), &RULES, NOW_MS).unwrap();
+    let done = pass::clean(&log, &part, &settings(1 << 16), NOW_MS, &spend).unwrap();
+    assert_eq!((done.segments_before, released.get()), (5, 4), "while the last one is rewritten");
 }
