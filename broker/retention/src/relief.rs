@@ -12,6 +12,7 @@ pub struct Survey {
     pub disk: DiskUsage,
     /// Of all logs in the directory.
     pub log_bytes: u64,
+    pub trash_bytes: u64,
     /// Of tiered logs, which eviction frees without deleting a record.
     pub tiered_bytes: u64,
     /// Of the segments that may go early.
@@ -19,9 +20,14 @@ pub struct Survey {
 }
 
 impl Survey {
-    /// What the logs do not account for. Negative on a file system that compresses.
+    /// A log that moves to the trash frees nothing, so both count together.
+    fn own_bytes(&self) -> u64 {
+        self.log_bytes + self.trash_bytes
+    }
+
+    /// What the logs and the trash do not account for. Negative on a file system that compresses.
     pub fn other_bytes(&self) -> i128 {
-        i128::from(self.disk.used_bytes()) - i128::from(self.log_bytes)
+        i128::from(self.disk.used_bytes()) - i128::from(self.own_bytes())
     }
 }
 
@@ -41,7 +47,7 @@ struct Freeing {
     until_ms: u64,
     other_bytes: i128,
     /// At the last survey.
-    log_bytes: u64,
+    own_bytes: u64,
     unfreed_bytes: u64,
 }
 
@@ -57,14 +63,6 @@ impl Relief {
         self.lasting = None;
     }
 
-    /// The trash has given these bytes in place of those that [`Self::bytes_to_delete`] asked for.
-    pub fn note_emptied(&mut self, bytes: u64) {
-        if let Some(freeing) = &mut self.freeing {
-            freeing.other_bytes -= i128::from(bytes);
-            freeing.unfreed_bytes += bytes;
-        }
-    }
-
     /// Whether all that may go would not end the shortage.
     pub fn is_insufficient(&self) -> bool {
         self.lasting.is_some()
@@ -74,8 +72,8 @@ impl Relief {
     pub fn expected(&mut self, survey: &Survey, now_ms: u64) -> DiskUsage {
         self.freeing.take_if(|freeing| now_ms >= freeing.until_ms);
         let Some(freeing) = &mut self.freeing else { return survey.disk };
-        freeing.unfreed_bytes += freeing.log_bytes.saturating_sub(survey.log_bytes);
-        freeing.log_bytes = survey.log_bytes;
+        freeing.unfreed_bytes += freeing.own_bytes.saturating_sub(survey.own_bytes());
+        freeing.own_bytes = survey.own_bytes();
         let rise = u64::try_from(survey.other_bytes() - freeing.other_bytes).unwrap_or(0);
         // Once the space has shown, a later rise has another cause.
         freeing.unfreed_bytes = freeing.unfreed_bytes.min(rise);
@@ -102,8 +100,12 @@ impl Relief {
             if disk.is_short() { disk.excess_bytes() } else { 0 }
         };
         if bytes > 0 && is_all_freed {
-            let (until_ms, other_bytes) = (now_ms + FREEING_MS, survey.other_bytes());
-            self.freeing = Some(Freeing { until_ms, other_bytes, log_bytes, unfreed_bytes: 0 });
+            self.freeing = Some(Freeing {
+                until_ms: now_ms + FREEING_MS,
+                other_bytes: survey.other_bytes(),
+                own_bytes: survey.own_bytes(),
+                unfreed_bytes: 0,
+            });
         }
         bytes
     }
@@ -149,7 +151,7 @@ mod tests {
     /// On a disk of 100 bytes.
     fn survey(used: u64, log_bytes: u64, expendable_bytes: u64) -> Survey {
         let disk = DiskUsage { broker: 1, total_bytes: 100, free_bytes: 100 - used };
-        Survey { disk, log_bytes, tiered_bytes: 0, expendable_bytes }
+        Survey { disk, log_bytes, trash_bytes: 0, tiered_bytes: 0, expendable_bytes }
     }
 
     #[test]
@@ -180,9 +182,18 @@ mod tests {
     #[test]
     fn an_emptied_trash_is_waited_for() {
         let mut relief = Relief::default();
-        assert_eq!(relief.bytes_to_delete(&survey(86, 76, 50), 0), 6);
-        relief.note_emptied(10);
+        assert_eq!(relief.bytes_to_delete(&Survey { trash_bytes: 10, ..survey(86, 76, 50) }, 0), 6);
         assert_eq!(relief.bytes_to_delete(&survey(86, 76, 50), 200), 0);
+    }
+
+    #[test]
+    fn a_deleted_topic_frees_its_space_only_once() {
+        let mut relief = Relief::default();
+        assert_eq!(relief.bytes_to_delete(&survey(86, 86, 50), 0), 6);
+        let trashed = Survey { trash_bytes: 13, ..survey(86, 73, 50) };
+        assert_eq!(relief.bytes_to_delete(&trashed, 5_000), 6, "which the trash gives");
+        assert_eq!(relief.bytes_to_delete(&survey(73, 73, 50), 5_200), 0);
+        assert_eq!(relief.bytes_to_delete(&survey(86, 86, 63), 10_000), 6);
     }
 
     #[test]

@@ -5,7 +5,7 @@ use fastrand::Rng;
 
 use crate::choice::{self, Cause, LogBounds, RetentionLimits, Span, Unwanted};
 use crate::disk::DiskUsage;
-use crate::holds::{Answer, Holds};
+use crate::holds::{Answer, Asked, Holds};
 use crate::limits::ANSWER_LIFETIME_MS;
 use crate::position::{FirstCommit, Members, Observation, Position, Progress};
 use crate::start_history::StartHistory;
@@ -100,7 +100,7 @@ impl World {
         for (name, group) in self.names.iter().zip(&self.groups) {
             let offset = Answer::Offset(group.progress.offset);
             let answer = if group.is_reachable { offset } else { Answer::Unavailable };
-            self.replicas[0].0.note(name, answer, self.now_ms);
+            self.replicas[0].0.note(name, answer, Asked::at(self.now_ms));
         }
     }
 

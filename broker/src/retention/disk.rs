@@ -107,6 +107,8 @@ impl Disk {
             self.note_room();
             return None;
         }
+        // Before the logs are listed, so that one which moves to the trash does not count twice.
+        let trash_bytes = self.dir.trash().size_bytes();
         let mut all = self.replicas.all();
         all.retain(|partition| self.has(partition));
         for partition in &all {
@@ -115,24 +117,20 @@ impl Disk {
         // Listed before the disk is measured, so that a deletion in between makes it ask for less.
         let (sources, candidates): (Vec<_>, Vec<_>) =
             all.iter().filter_map(|partition| self.candidates(partition)).unzip();
-        let survey = self.survey(&all, &candidates)?;
+        let survey = self.survey(&all, &candidates, trash_bytes)?;
         let expected = self.state.relief.expected(&survey, now_ms);
         if !expected.is_short() {
             self.note_room();
             return None;
         }
         let since_ms = self.state.shortage.map_or(now_ms, |(since_ms, _)| since_ms);
-        let is_reported = expected.after_freeing(self.dir.trash().size_bytes()).is_short();
+        let is_reported = expected.after_freeing(survey.trash_bytes).is_short();
         self.state.shortage = is_reported.then_some((since_ms, survey));
         for partition in all.iter().filter(|partition| is_evictable(partition)) {
             partition.log().request_eviction();
         }
         let bytes = self.state.relief.bytes_to_delete(&survey, now_ms).min(survey.expendable_bytes);
-        if bytes == 0 {
-            return None;
-        }
-        if let freed @ 1.. = self.dir.free_trash_bytes(expected.excess_bytes()) {
-            self.state.relief.note_emptied(freed);
+        if bytes == 0 || self.dir.free_trash_bytes(expected.excess_bytes()) > 0 {
             return None;
         }
         let starts = oldest_first(&candidates, bytes);
@@ -173,7 +171,12 @@ impl Disk {
     }
 
     /// Frees what is deleted, and measures the rest.
-    fn survey(&mut self, all: &[Arc<Partition>], candidates: &[Candidates]) -> Option<Survey> {
+    fn survey(
+        &mut self,
+        all: &[Arc<Partition>],
+        candidates: &[Candidates],
+        trash_bytes: u64,
+    ) -> Option<Survey> {
         let size = |partition: &Arc<Partition>| partition.log().figures().size_bytes();
         let mut arriving = self.replicas.logs().futures();
         arriving.retain(|log| Arc::ptr_eq(log.dir(), &self.dir));
@@ -183,7 +186,8 @@ impl Disk {
         let expendable_bytes =
             candidates.iter().flat_map(|log| &log.spans).map(|span| span.bytes).sum();
         self.replicas.logs().free_deleted_segments(&self.dir);
-        let mut survey = Survey { disk: self.usage()?, log_bytes, tiered_bytes, expendable_bytes };
+        let mut survey =
+            Survey { disk: self.usage()?, log_bytes, trash_bytes, tiered_bytes, expendable_bytes };
         // The journal keeps recent segments open, with their space. Emptying it costs syncs.
         let tolerance = i128::from(survey.disk.total_bytes / 100);
         let lowest =
@@ -194,6 +198,8 @@ impl Disk {
             self.replicas.logs().free_deleted_segments(&self.dir);
             survey.disk = self.usage()?;
         }
+        // A disk that is nearly full may have emptied its trash meanwhile.
+        survey.trash_bytes = trash_bytes.min(self.dir.trash().size_bytes());
         self.state.other_bytes_min = Some(survey.other_bytes().min(lowest.unwrap_or(i128::MAX)));
         Some(survey)
     }

@@ -11,7 +11,7 @@ use ottla_common::types::BrokerId;
 use ottla_diagnostics::losses::{HoldCause, HoldWarning};
 use ottla_protocol::additions::{HOLDS_TAG, json_field, json_of};
 use ottla_protocol::messages::describe_cluster::DescribeClusterRequest;
-use ottla_retention::holds::Answer;
+use ottla_retention::holds::{Answer, Asked};
 use tokio::time::{Instant, sleep_until, timeout};
 use tracing::warn;
 
@@ -58,7 +58,7 @@ impl Waiting {
         Some(Self { partition: partition.clone(), is_leader, due_before: due_before? })
     }
 
-    fn note(&self, group: &str, answer: Answer, asked_at_ms: u64) {
+    fn note(&self, group: &str, answer: Answer, asked: Asked) {
         let log = self.partition.log();
         let answer = match answer {
             // The group cannot have read that far, and may continue at the start.
@@ -67,7 +67,7 @@ impl Waiting {
             }
             answer => answer,
         };
-        log.with_holds(|holds| holds.note(group, answer, asked_at_ms));
+        log.with_holds(|holds| holds.note(group, answer, asked));
     }
 }
 
@@ -84,7 +84,7 @@ async fn ask_all(offsets: &GroupOffsets, peers: &Peers, all: &[Waiting]) {
             Ok(broker) => _ = by_coordinator.entry(broker).or_default().insert(group, of_group),
             Err(answer) => {
                 for waiting in of_group {
-                    waiting.note(&group, answer, monotonic_ms());
+                    waiting.note(&group, answer, Asked::at(monotonic_ms()));
                 }
             }
         }
@@ -97,17 +97,19 @@ async fn ask_all(offsets: &GroupOffsets, peers: &Peers, all: &[Waiting]) {
 }
 
 async fn ask(offsets: &GroupOffsets, peers: &Peers, coordinator: BrokerId, groups: ByGroup<'_>) {
-    let (questions, asked_at_ms) = (questions(&groups), monotonic_ms());
+    let (questions, delay) = (questions(&groups), offsets.delay());
+    let asked = Asked { at_ms: monotonic_ms(), delay_ms: delay.as_secs() * 1000 };
     let answers = if coordinator == peers.own_id() {
         offsets.answer(questions).await
     } else {
-        send(peers, coordinator, &questions).await.unwrap_or_default()
+        let answers = timeout(ANSWER_TIMEOUT + delay, send(peers, coordinator, &questions)).await;
+        answers.ok().flatten().unwrap_or_default()
     };
     let mut answers = answers.into_iter();
     for (group, of_group) in groups {
         let mut answers = answers.next().unwrap_or_default().into_iter();
         for waiting in of_group {
-            waiting.note(&group, answers.next().unwrap_or(Answer::Unavailable), asked_at_ms);
+            waiting.note(&group, answers.next().unwrap_or(Answer::Unavailable), asked);
         }
     }
 }
@@ -123,7 +125,7 @@ fn questions(groups: &ByGroup<'_>) -> Vec<Question> {
 async fn send(peers: &Peers, to: BrokerId, questions: &[Question]) -> Option<Vec<Vec<Answer>>> {
     let unknown_tagged_fields = vec![json_field(HOLDS_TAG, &questions)];
     let request = DescribeClusterRequest { unknown_tagged_fields, ..Default::default() };
-    let response = timeout(ANSWER_TIMEOUT, peers.send(to, &request)).await.ok()?.ok()?;
+    let response = peers.send(to, &request).await.ok()?;
     json_of(&response.unknown_tagged_fields, HOLDS_TAG)
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use ottla_common::types::{BrokerId, TopicId};
+use ottla_metadata::limits::SLOW_COMMIT_TIME;
 use ottla_metadata::watcher::ImageHandle;
 use ottla_retention::holds::Answer;
 use serde::{Deserialize, Serialize};
@@ -48,11 +49,18 @@ impl GroupOffsets {
         shard.and_then(|shard| topic.partition(shard)?.leader).ok_or(Answer::Unavailable)
     }
 
+    /// How much longer than usual an answer may take: it waits for the commits of its shard.
+    pub(super) fn delay(&self) -> Duration {
+        let has_slow_disk = self.image.load().log_reports.has_slow_disk();
+        if has_slow_disk { SLOW_COMMIT_TIME } else { Duration::ZERO }
+    }
+
     /// For each question an answer for each partition, or none if the group cannot be read.
     pub(crate) async fn answer(&self, questions: Vec<Question>) -> Vec<Vec<Answer>> {
+        let limit = GROUP_TIMEOUT + self.delay();
         let mut reading = Vec::new();
         for question in questions {
-            reading.push(timeout(GROUP_TIMEOUT, self.read(Arc::new(question))));
+            reading.push(timeout(limit, self.read(Arc::new(question))));
         }
         let all = join_all(reading).await;
         all.into_iter().map(|found| found.ok().flatten().unwrap_or_default()).collect()
