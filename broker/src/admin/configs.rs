@@ -109,12 +109,12 @@ impl ClusterAdmin {
             None => (BrokerScope::All, DEFAULT_ENTITY.to_owned()),
         };
         let next = |current: &Overrides| {
-            let next = match change {
-                ConfigChange::Alter(changes) => alter_broker(scope, current, changes),
-                ConfigChange::Replace(entries) => replace_broker(scope, entries),
-            }?;
             let effective = self.dynamic.at(&self.image.load());
             let layers = effective.layers();
+            let next = match change {
+                ConfigChange::Alter(changes) => alter_broker(scope, current, changes, &layers),
+                ConfigChange::Replace(entries) => replace_broker(scope, entries),
+            }?;
             // Checks against this broker's static config on behalf of the others: all are assumed
             // to have started with the same one.
             let (before, after) = match scope {

@@ -1,6 +1,8 @@
 //! Durations, sizes and points in time as people write them. Errors are texts for people, without
 //! the value, which the caller names.
 
+use std::collections::BTreeSet;
+
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use jiff::{Span, SpanRelativeTo, Timestamp};
@@ -151,14 +153,20 @@ fn local_zone() -> Result<TimeZone, String> {
     })
 }
 
-/// Replaces a unit in the value of a config or quota whose name shows that it is a time or a size:
-/// `retention.ms=7d`, `segment.bytes=2MB`. Returns all other values unchanged.
-pub fn config_value(key: &str, value: &str) -> Result<String, String> {
+/// A list of groups as brokers return it: each one once, and no empty name.
+fn group_list(text: &str) -> String {
     // Kafka's tools put a list in brackets, which would otherwise become part of two names.
-    if key.ends_with("retention.groups")
-        && let Some(list) = value.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'))
-    {
-        return Ok(list.to_owned());
+    let list = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text);
+    let mut seen = BTreeSet::from([""]);
+    list.split(',').map(str::trim).filter(|group| seen.insert(group)).collect::<Vec<_>>().join(",")
+}
+
+/// Replaces a unit in the value of a config or quota whose name shows that it is a time or a size:
+/// `retention.ms=7d`, `segment.bytes=2MB`. Tidies a list of groups, and returns all other values
+/// unchanged.
+pub fn config_value(key: &str, value: &str) -> Result<String, String> {
+    if key.ends_with("retention.groups") {
+        return Ok(group_list(value));
     }
     let has_unit = value.starts_with(|c: char| c.is_ascii_digit())
         && value.ends_with(|c: char| c.is_ascii_alphabetic());
@@ -235,6 +243,7 @@ mod tests {
             ("retention.min.ms", "6h", "21600000"),
             ("retention.groups", "1st,audit", "1st,audit"),
             ("retention.groups", "[a,b]", "a,b"),
+            ("retention.groups", "b, a,,b,", "b,a"),
             ("retention.bytes", "2M", "2097152"),
             ("log.retention.hours", "2d", "48"),
             ("segment.bytes", "2MB", "2097152"),

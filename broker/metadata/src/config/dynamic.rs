@@ -11,7 +11,7 @@ use super::broker::parse_ip_overrides;
 use super::client_metrics;
 use super::group_bounds::check_group;
 use super::keys::{self, ConfigKey, ConfigType, Origin, Update, Value};
-use super::retention::{RETENTION_GROUPS, broker_default};
+use super::retention::{LOG_RETENTION_GROUPS, RETENTION_GROUPS, broker_default};
 use super::{BrokerLayers, Overrides, topic_value};
 
 mod reconfiguration;
@@ -70,15 +70,25 @@ pub fn alter_topic(
     changes: &[Alteration],
     layers: &BrokerLayers<'_>,
 ) -> Result<Overrides, Refusal> {
-    let mut base = current.clone();
-    // Adding or removing one group must not end the hold of the inherited ones.
-    if changes.iter().any(|change| change.name == RETENTION_GROUPS) {
-        let inherited = || broker_default(RETENTION_GROUPS, layers);
-        base.entry(RETENTION_GROUPS.to_owned()).or_insert_with(inherited);
-    }
+    let base = with_inherited_groups(current, RETENTION_GROUPS, changes, layers);
     let next = apply(&base, changes, keys::topic_key)?;
     check_topic(&next, layers)?;
     Ok(next)
+}
+
+/// What `changes` start from. Adding or removing one group must not end the hold of those that
+/// `key` inherits from `below`.
+fn with_inherited_groups(
+    current: &Overrides,
+    key: &str,
+    changes: &[Alteration],
+    below: &BrokerLayers<'_>,
+) -> Overrides {
+    let mut base = current.clone();
+    if changes.iter().any(|change| change.name == key) {
+        base.entry(key.to_owned()).or_insert_with(|| broker_default(RETENTION_GROUPS, below));
+    }
+    base
 }
 
 /// Replaces a topic's settings (AlterConfigs, CreateTopics).
@@ -96,9 +106,16 @@ pub fn alter_broker(
     scope: BrokerScope,
     current: &Overrides,
     changes: &[Alteration],
+    layers: &BrokerLayers<'_>,
 ) -> Result<Overrides, Refusal> {
+    let none = &Overrides::new();
+    let below = match scope {
+        BrokerScope::One => BrokerLayers { own: none, ..*layers },
+        BrokerScope::All => BrokerLayers { own: none, all: none, ..*layers },
+    };
+    let base = with_inherited_groups(current, LOG_RETENTION_GROUPS, changes, &below);
     let find = |name: &str| keys::broker_key(name).or_else(|| keys::listener_key(name));
-    let next = apply(current, changes, find)?;
+    let next = apply(&base, changes, find)?;
     check_broker(scope, &next)?;
     Ok(next)
 }

@@ -104,6 +104,18 @@ pub fn check_topic_change(
     next: &Overrides,
     layers: &BrokerLayers<'_>,
 ) -> Result<(), Refusal> {
+    let is_on = |topic, name| own_value(topic, name) == Some(Value::Boolean(true));
+    let empties_bucket = current.is_some_and(|current| is_on(current, "remote.storage.enable"))
+        && !is_on(next, "remote.storage.enable")
+        && is_on(next, "remote.log.delete.on.disable");
+    if empties_bucket && applies(RETENTION_GROUPS, next, layers) {
+        return Err(Refusal::InvalidConfig(
+            "remote.log.delete.on.disable would delete records that the groups in \
+             retention.groups may still need. Set remote.log.download.on.disable=true instead \
+             or, if no group needs them, set retention.groups to an empty value."
+                .to_owned(),
+        ));
+    }
     let before = current.map(|current| conflicts(current, layers)).unwrap_or_default();
     let new = conflicts(next, layers).into_iter().find(|conflict| !before.contains(conflict));
     new.map_or(Ok(()), |conflict| Err(Refusal::InvalidConfig(conflict)))

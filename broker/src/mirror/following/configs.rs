@@ -251,7 +251,10 @@ fn drop_refused(
         .iter()
         .any(|(key, value)| key == RETENTION_MIN_MS && shortens_age(key, value.as_ref(), here));
     let hold = if lowers_floor { both } else { &[RETENTION_GROUPS] };
-    let choices: [&[&str]; 4] = [&[RETENTION_MIN_MS], hold, both, &["retention.bytes"]];
+    // A hold that a standby keeps needs its limit, and delete in the policy.
+    let (limit, policy) = ("retention.bytes", "cleanup.policy");
+    let choices: [&[&str]; 6] =
+        [&[RETENTION_MIN_MS], hold, both, &[limit], &[policy], &[limit, policy]];
     let dropped = choices.into_iter().find(|keys| check_without(keys).is_ok()).unwrap_or(all);
     let refused = changes.extract_if(.., |(key, _)| dropped.contains(&key.as_str()));
     refused.map(|(key, _)| (key, refusal.clone())).collect()
@@ -412,6 +415,33 @@ mod tests {
         assert_eq!(wanted(&config(RETENTION_GROUPS, "c,b", true), &here), set("a,b,c"));
         let shortens = |ms: &str| shortens_age("retention.ms", Some(&ms.into()), &here);
         assert_eq!(["6", "8", "-1"].map(shortens), [true, false, false]);
+    }
+
+    #[test]
+    fn a_standby_that_keeps_its_hold_follows_all_other_configs() {
+        let none = &Overrides::new();
+        let current = &overrides(&[(RETENTION_GROUPS, "a"), ("retention.bytes", "7")]);
+        let layers = ottla_metadata::config::BrokerLayers { own: none, all: none, file: none };
+        let check = |next: &Overrides| {
+            ottla_metadata::config::retention::check_topic_change(Some(current), next, &layers)
+        };
+        let here =
+            Here { defaults: none, overrides: current, own: &BTreeSet::new(), keeps_more: true };
+        let change = |key: &str, value: &str| (key.to_owned(), Some(value.to_owned()));
+        for limit in ["7", "-1"] {
+            let other = change("max.message.bytes", "9");
+            let mut changes = vec![
+                change("cleanup.policy", "compact"),
+                change("retention.bytes", limit),
+                other.clone(),
+            ];
+            drop_refused(&mut changes, &here, check);
+            assert_eq!(changes.pop(), Some(other));
+            assert!(
+                changes.iter().all(|kept| *kept == change("retention.bytes", "7")),
+                "{changes:?}"
+            );
+        }
     }
 
     #[test]

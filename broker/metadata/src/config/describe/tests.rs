@@ -94,6 +94,7 @@ fn our_answers() -> Lines {
         BrokerScope::All,
         &none,
         &[set("log.retention.ms", "3600000"), set("log.cleaner.min.cleanable.ratio", "0.25")],
+        &layers,
     );
     let own = alter_broker(
         BrokerScope::One,
@@ -104,6 +105,7 @@ fn our_answers() -> Lines {
             set("leader.replication.throttled.rate", "1000"),
             set("listener.name.plaintext.ssl.keystore.type", "PEM"),
         ],
+        &layers,
     );
     let (own, all) = (own.unwrap(), all.unwrap());
     let layers = config.layers(&own, &all);

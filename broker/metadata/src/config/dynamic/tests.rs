@@ -92,7 +92,9 @@ fn topics_refuse_as_kafka_does() {
 #[test]
 fn brokers_refuse_as_kafka_does() {
     let try_one = |scope, name: &str, value: &str| {
-        let changed = alter_broker(scope, &Overrides::new(), &[set(name, value)]);
+        let none = Overrides::new();
+        let layers = BrokerLayers { own: &none, all: &none, file: &none };
+        let changed = alter_broker(scope, &none, &[set(name, value)], &layers);
         changed.map_err(|refusal| refusal.message().to_owned())
     };
     for (scope, name, value, message) in [

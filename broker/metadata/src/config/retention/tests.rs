@@ -3,7 +3,7 @@
 use super::*;
 use crate::config::BrokerConfig;
 use crate::config::describe::describe_topic;
-use crate::config::dynamic::{AlterOp, Alteration, alter_topic};
+use crate::config::dynamic::{AlterOp, Alteration, BrokerScope, alter_broker, alter_topic};
 use crate::limits::RETENTION_GROUPS_MAX;
 
 const DEFAULTS: &str = "log.retention.groups=a log.retention.bytes=9 log.retention.min.ms=5";
@@ -94,4 +94,32 @@ fn appending_a_group_keeps_the_inherited_ones() {
     let append = Alteration { name, op: AlterOp::Append, value: Some("b".to_owned()) };
     let next = alter_topic(&set(""), &[append], &layers(&set(DEFAULTS)));
     assert_eq!(next, Ok(set("retention.groups=a,b")));
+}
+
+#[test]
+fn appending_a_default_group_keeps_those_of_the_layers_below() {
+    let name = LOG_RETENTION_GROUPS.to_owned();
+    let append = [Alteration { name, op: AlterOp::Append, value: Some("new".to_owned()) }];
+    let [own, all, file] =
+        ["own", "all", "file"].map(|id| set(&format!("log.retention.groups={id}")));
+    let layers = BrokerLayers { own: &own, all: &all, file: &file };
+    let appended = |scope, current| alter_broker(scope, current, &append, &layers);
+    let none = Overrides::new();
+    assert_eq!(appended(BrokerScope::One, &own), Ok(set("log.retention.groups=own,new")));
+    assert_eq!(appended(BrokerScope::One, &none), Ok(set("log.retention.groups=all,new")));
+    assert_eq!(appended(BrokerScope::All, &none), Ok(set("log.retention.groups=file,new")));
+}
+
+#[test]
+fn the_bucket_is_not_emptied_under_a_named_group() {
+    let (all, tiered) = (set(DEFAULTS), set("remote.storage.enable=true"));
+    for (next, is_valid) in [
+        ("remote.log.delete.on.disable=true", false),
+        ("remote.log.delete.on.disable=true retention.groups=", true),
+        ("remote.log.delete.on.disable=true remote.storage.enable=true", true),
+        ("remote.log.download.on.disable=true", true),
+    ] {
+        let checked = check_topic_change(Some(&tiered), &set(next), &layers(&all));
+        assert_eq!(checked.is_ok(), is_valid, "{next}");
+    }
 }
