@@ -69,7 +69,12 @@ class Topic:
         timestamp = now_ms()
         self.timestamps_ms[partition].append(timestamp)
         self.producer.produce(
-            self.name, VALUE, partition=partition, timestamp=timestamp, on_delivery=self.note
+            self.name,
+            VALUE,
+            key=str(self.sent),
+            partition=partition,
+            timestamp=timestamp,
+            on_delivery=self.note,
         )
         self.sent += 1
 
@@ -119,7 +124,7 @@ class Topic:
 
 def start(site: Site, *disks_mb: int) -> None:
     for disk_mb in disks_mb:
-        site.add_broker(disk_mb=disk_mb)
+        site.add_broker(["log.cleaner.backoff.ms=500"], disk_mb)
     site.start()
 
 
@@ -192,6 +197,20 @@ def named_group(site: Site) -> None:
     expect(0 < first <= offset, f"of a group at {offset}, only read records go: {first}")
 
 
+def compaction(site: Site) -> None:
+    """No key repeats, so the compaction rewrites the whole log, for whose copy there is no room."""
+    start(site, 100)
+    events = Topic(site, "events", [[1]], 500)
+    events.write(6, 8)
+    table = Topic(site, "table", [[1]], 500)
+    table.write(56, 8)
+    site.ottla("configs set topic table cleanup.policy=compact,delete")
+    until(lambda: any("compacted the log" in line for line in site.servers.lines()), "it ends", 30)
+    expect(events.is_whole() and table.is_whole(), "a compaction costs no records")
+    table.write(80, 4)
+    table.expect_kept(50)
+
+
 def floor_too_high(site: Site) -> None:
     start(site, 24)
     events = Topic(site, "events", [[1]], 3_600_000)
@@ -207,6 +226,7 @@ CASES: dict[str, Case] = {
     "short-follower": short_follower,
     "another-program": another_program,
     "named-group": named_group,
+    "compaction": compaction,
     "floor-too-high": floor_too_high,
     "ten-times": ten_times_the_disks,
 }

@@ -1,12 +1,15 @@
 #!/usr/bin/env -S sh -c 'exec "${0%/*}/../harness/python" "$0" "$@"'
 """Age deletes nothing that a group in `retention.groups` still needs, whatever fails meanwhile.
 
-Needs libfaketime; without it, the script exits with status 77.
+Needs libfaketime and strace; without them, the script exits with status 77.
 """
 
 import functools
+import shutil
+import subprocess
 import sys
 import time
+from collections.abc import Callable
 from pathlib import Path
 
 import clocks
@@ -180,6 +183,35 @@ def silent_coordinator(site: Site) -> None:
     until(lambda: not warns(), "the warning ends")
 
 
+def slow_syncs(site: Site) -> None:
+    """Each sync of the coordinator takes 2 s, and another group always has a commit under way."""
+    start(site, 2, "offsets.topic.replication.factor=1", "offsets.topic.num.partitions=1")
+    node = site.coordinator("billing")
+    site.create("orders", [[3 - node]], held_for("billing") | {"retention.ms": -1})
+    write(site, "orders", "read", "unread")
+    site.commit("billing", "orders", 0, 1)
+    others = [Consumer({**site.client_config(), "group.id": f"other-{n}"}) for n in range(4)]
+    calls, pid = "fsync,fdatasync,syncfs", site.servers.brokers[node].process.pid
+    delay = ["-e", f"trace={calls}", "-e", f"inject={calls}:delay_enter=2s"]
+
+    def while_committing(condition: Callable[[], bool], what: str) -> None:
+        def holds() -> bool:
+            for other in others:
+                other.commit(offsets=[TopicPartition("orders", 0, 0)], asynchronous=True)
+            return condition()
+
+        until(holds, what)
+
+    with subprocess.Popen(["strace", "-fqqo", "/dev/null", *delay, "-p", str(pid)]) as tracer:
+        try:
+            while_committing(lambda: site.metric("slow_log_dirs") > 0, "the disk is slow")
+            site.ottla("configs set topic orders retention.ms=1")
+            while_committing(lambda: site.starts("orders") == {0: 1}, "what was read goes")
+        finally:
+            tracer.kill()
+    print("ok: a slow coordinator does not stop retention", flush=True)
+
+
 def older_broker(earlier: Path, site: Site) -> None:
     site.add_broker()
     old = site.add_broker()
@@ -217,6 +249,7 @@ CASES: dict[str, Case] = {
     "open-transaction": open_transaction,
     "tiered-topic": tiered_topic,
     "silent-coordinator": silent_coordinator,
+    "slow-syncs": slow_syncs,
     "seed-1": functools.partial(generated, 1),
     "seed-2": functools.partial(generated, 2),
 }
@@ -233,8 +266,8 @@ def main() -> None:
     cases |= {f"seed-{seed}": functools.partial(generated, seed) for seed in options.seed or ()}
     if options.earlier:
         cases = {"older-broker": functools.partial(older_broker, options.earlier)}
-    elif not clocks.library():
-        print("skipped: needs libfaketime")
+    elif not (clocks.library() and shutil.which("strace")):
+        print("skipped: needs libfaketime and strace")
         sys.exit(77)
     run_cases("retention-groups", options.binaries, cases or CASES)
 
