@@ -14,7 +14,7 @@ use ottla_metadata::config::dynamic::{AlterOp, Alteration, Refusal};
 use ottla_metadata::config::portability::in_kafkas_terms;
 use ottla_metadata::config::retention::{
     RETENTION_GROUPS, RETENTION_MIN_MS, SWITCHED_OFF, adds_groups, broker_default, group_ids,
-    is_hold_or_floor,
+    is_hold_or_floor, is_switched_on,
 };
 use ottla_protocol::ErrorCode;
 
@@ -41,6 +41,7 @@ const NEVER_COPIED: [&str; 8] = [
 const OWN_DEFAULTS: [&str; 6] =
     ["acks.all.", "file.delete.", "flush.", "min.insync.", "preallocate", "unclean."];
 
+const CLEANUP_POLICY: &str = "cleanup.policy";
 const MIN_INSYNC: &str = "min.insync.replicas";
 
 pub(super) type NewConfigs = Vec<(String, Option<String>)>;
@@ -206,6 +207,7 @@ fn changes(
         };
         problems.push(Aspect::Configs.different(text).of(topic));
     }
+    unset_hold_and_floor_without_delete(&mut changes, here);
     let current = link.local.image.load().topic(topic).map(|_| here.overrides);
     let check = |next: &Overrides| link.local.admin.check_retention(topic, current, next);
     for (key, refusal) in drop_refused(&mut changes, here, check) {
@@ -216,6 +218,21 @@ fn changes(
         }
     }
     changes
+}
+
+/// A policy without delete is refused beside a hold or a floor. The copy must follow it all the
+/// same, or its limits would delete records that the source keeps.
+fn unset_hold_and_floor_without_delete(changes: &mut NewConfigs, here: &Here<'_>) {
+    let Some((_, policy)) = changes.iter().find(|(key, _)| key == CLEANUP_POLICY) else { return };
+    let policy = policy.as_ref().or(here.defaults.get(CLEANUP_POLICY));
+    if policy.is_none_or(|list| list.split(',').any(|policy| policy.trim() == "delete")) {
+        return;
+    }
+    for (key, _) in SWITCHED_OFF {
+        if is_switched_on(here.overrides, key) && changes.iter().all(|(name, _)| name != key) {
+            changes.push((key.to_owned(), None));
+        }
+    }
 }
 
 /// The source may keep records only briefly because its groups hold them.
@@ -251,10 +268,7 @@ fn drop_refused(
         .iter()
         .any(|(key, value)| key == RETENTION_MIN_MS && shortens_age(key, value.as_ref(), here));
     let hold = if lowers_floor { both } else { &[RETENTION_GROUPS] };
-    // A hold that a standby keeps needs its limit, and delete in the policy.
-    let (limit, policy) = ("retention.bytes", "cleanup.policy");
-    let choices: [&[&str]; 6] =
-        [&[RETENTION_MIN_MS], hold, both, &[limit], &[policy], &[limit, policy]];
+    let choices: [&[&str]; 4] = [&[RETENTION_MIN_MS], hold, both, &["retention.bytes"]];
     let dropped = choices.into_iter().find(|keys| check_without(keys).is_ok()).unwrap_or(all);
     let refused = changes.extract_if(.., |(key, _)| dropped.contains(&key.as_str()));
     refused.map(|(key, _)| (key, refusal.clone())).collect()
@@ -418,30 +432,17 @@ mod tests {
     }
 
     #[test]
-    fn a_standby_that_keeps_its_hold_follows_all_other_configs() {
-        let none = &Overrides::new();
-        let current = &overrides(&[(RETENTION_GROUPS, "a"), ("retention.bytes", "7")]);
-        let layers = ottla_metadata::config::BrokerLayers { own: none, all: none, file: none };
-        let check = |next: &Overrides| {
-            ottla_metadata::config::retention::check_topic_change(Some(current), next, &layers)
+    fn a_copy_loses_its_hold_and_floor_when_its_policy_loses_delete() {
+        let defaults = &overrides(&[(CLEANUP_POLICY, "delete")]);
+        let overrides = &overrides(&[(RETENTION_GROUPS, "a"), (RETENTION_MIN_MS, "5")]);
+        let here = Here { defaults, overrides, own: &BTreeSet::new(), keeps_more: true };
+        let added = |policy: Option<&str>| {
+            let mut changes = vec![(CLEANUP_POLICY.to_owned(), policy.map(str::to_owned))];
+            unset_hold_and_floor_without_delete(&mut changes, &here);
+            changes.split_off(1)
         };
-        let here =
-            Here { defaults: none, overrides: current, own: &BTreeSet::new(), keeps_more: true };
-        let change = |key: &str, value: &str| (key.to_owned(), Some(value.to_owned()));
-        for limit in ["7", "-1"] {
-            let other = change("max.message.bytes", "9");
-            let mut changes = vec![
-                change("cleanup.policy", "compact"),
-                change("retention.bytes", limit),
-                other.clone(),
-            ];
-            drop_refused(&mut changes, &here, check);
-            assert_eq!(changes.pop(), Some(other));
-            assert!(
-                changes.iter().all(|kept| *kept == change("retention.bytes", "7")),
-                "{changes:?}"
-            );
-        }
+        assert_eq!(added(Some("compact")), SWITCHED_OFF.map(|(key, _)| (key.to_owned(), None)));
+        assert_eq!([added(Some("compact, delete")), added(None)], [[], []]);
     }
 
     #[test]
