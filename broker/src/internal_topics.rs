@@ -63,6 +63,7 @@ mod shard;
 
 pub use ottla_common::types::{CONSUMER_OFFSETS, TRANSACTION_STATE, partition_for};
 pub use replies::{DelayedReply, UncommittedReply};
+pub(crate) use runtime::commit_delay;
 pub use runtime::{Runtime, RuntimeSettings};
 
 #[cfg(test)]

@@ -183,11 +183,11 @@ def silent_coordinator(site: Site) -> None:
     until(lambda: not warns(), "the warning ends")
 
 
-def slow_syncs(site: Site) -> None:
+def slow_syncs(brokers: int, site: Site) -> None:
     """Each sync of the coordinator takes 2 s, and another group always has a commit under way."""
-    start(site, 2, "offsets.topic.replication.factor=1", "offsets.topic.num.partitions=1")
+    start(site, brokers, "offsets.topic.replication.factor=1", "offsets.topic.num.partitions=1")
     node = site.coordinator("billing")
-    site.create("orders", [[3 - node]], held_for("billing") | {"retention.ms": -1})
+    site.create("orders", [[node % brokers + 1]], held_for("billing") | {"retention.ms": -1})
     write(site, "orders", "read", "unread")
     site.commit("billing", "orders", 0, 1)
     others = [Consumer({**site.client_config(), "group.id": f"other-{n}"}) for n in range(4)]
@@ -249,7 +249,8 @@ CASES: dict[str, Case] = {
     "open-transaction": open_transaction,
     "tiered-topic": tiered_topic,
     "silent-coordinator": silent_coordinator,
-    "slow-syncs": slow_syncs,
+    "slow-syncs": functools.partial(slow_syncs, 2),
+    "slow-syncs-alone": functools.partial(slow_syncs, 1),
     "seed-1": functools.partial(generated, 1),
     "seed-2": functools.partial(generated, 2),
 }

@@ -193,10 +193,7 @@ impl<M: StateMachine> Runtime<M> {
     /// While a disk of the cluster is slow, a commit may take longer than its timeout. To give up
     /// would only make the client write the same again.
     fn commit_timeout(&self) -> Duration {
-        let is_slow = |dir: &Arc<LogDir>| dir.health().condition().may_delay();
-        let has_slow_disk = self.image.load().log_reports.has_slow_disk()
-            || self.replicas.logs().dirs().iter().any(is_slow);
-        self.settings.commit_timeout + if has_slow_disk { SLOW_COMMIT_TIME } else { Duration::ZERO }
+        self.settings.commit_timeout + commit_delay(&self.image.load(), &self.replicas)
     }
 
     fn turn_context(&self) -> TurnContext<'_> {
@@ -400,4 +397,13 @@ fn topic_changes(old: &MetadataImage, new: &MetadataImage) -> TopicChanges {
     }
     changes.deleted.extend(new.purged_topics(old));
     changes
+}
+
+/// How much longer than usual a commit may take. A broker that is alone reports no slow disk, so
+/// its own directories count too.
+pub(crate) fn commit_delay(image: &MetadataImage, replicas: &ReplicaManager) -> Duration {
+    let is_slow = |dir: &Arc<LogDir>| dir.health().condition().may_delay();
+    let has_slow_disk =
+        image.log_reports.has_slow_disk() || replicas.logs().dirs().iter().any(is_slow);
+    if has_slow_disk { SLOW_COMMIT_TIME } else { Duration::ZERO }
 }

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use ottla_common::types::{BrokerId, TopicId};
-use ottla_metadata::limits::SLOW_COMMIT_TIME;
 use ottla_metadata::watcher::ImageHandle;
 use ottla_retention::holds::Answer;
 use serde::{Deserialize, Serialize};
@@ -14,7 +13,8 @@ use tokio::time::timeout;
 
 use super::on_thread;
 use crate::groups::{Groups, partition_of};
-use crate::internal_topics::CONSUMER_OFFSETS;
+use crate::internal_topics::{CONSUMER_OFFSETS, commit_delay};
+use crate::replication::replica_manager::ReplicaManager;
 use crate::share::state_client::StateClient;
 
 /// Less than the asker waits, so that one group does not cost the others their answers.
@@ -31,14 +31,26 @@ pub(crate) struct Question {
 
 pub(crate) struct GroupOffsets {
     image: ImageHandle,
+    replicas: Arc<ReplicaManager>,
     groups: Groups,
     share_state: StateClient,
     threads: Arc<Semaphore>,
 }
 
 impl GroupOffsets {
-    pub(crate) fn new(image: ImageHandle, groups: Groups, share_state: StateClient) -> Self {
-        Self { image, groups, share_state, threads: Arc::new(Semaphore::new(THREADS_MAX)) }
+    pub(crate) fn new(
+        image: ImageHandle,
+        replicas: Arc<ReplicaManager>,
+        groups: Groups,
+        share_state: StateClient,
+    ) -> Self {
+        Self {
+            image,
+            replicas,
+            groups,
+            share_state,
+            threads: Arc::new(Semaphore::new(THREADS_MAX)),
+        }
     }
 
     /// The group's coordinator, or the answer if it has none.
@@ -51,8 +63,7 @@ impl GroupOffsets {
 
     /// How much longer than usual an answer may take: it waits for the commits of its shard.
     pub(super) fn delay(&self) -> Duration {
-        let has_slow_disk = self.image.load().log_reports.has_slow_disk();
-        if has_slow_disk { SLOW_COMMIT_TIME } else { Duration::ZERO }
+        commit_delay(&self.image.load(), &self.replicas)
     }
 
     /// For each question an answer for each partition, or none if the group cannot be read.

@@ -172,8 +172,12 @@ impl Parts {
         let salt_key =
             image.load().inter_broker_secret.as_ref().map(|secret| secret.salt_key().to_vec());
         let authenticator = Authenticator::new(&config.sasl, salt_key.unwrap_or_default());
-        let offsets =
-            GroupOffsets::new(image.clone(), groups.clone(), services.share.state.clone());
+        let offsets = GroupOffsets::new(
+            image.clone(),
+            replicas.clone(),
+            groups.clone(),
+            services.share.state.clone(),
+        );
         let metrics = Arc::new(Metrics::default());
         let logins = Logins::new(authenticator, config.broker_id, metrics.clone(), audit.clone());
         Self {
