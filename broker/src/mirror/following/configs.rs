@@ -14,7 +14,7 @@ use ottla_metadata::config::dynamic::{AlterOp, Alteration, Refusal};
 use ottla_metadata::config::portability::in_kafkas_terms;
 use ottla_metadata::config::retention::{
     RETENTION_GROUPS, RETENTION_MIN_MS, SWITCHED_OFF, adds_groups, broker_default, group_ids,
-    is_hold_or_floor, is_switched_on,
+    is_hold_or_floor,
 };
 use ottla_protocol::ErrorCode;
 
@@ -109,9 +109,16 @@ async fn read(
     topics
 }
 
-/// A source lists a hold or a floor only where it applies. Elsewhere, this cluster's default must
-/// not apply to the copy either.
+fn has_delete(policy: &str) -> bool {
+    policy.split(',').any(|item| item.trim() == "delete")
+}
+
+/// Where the source applies no hold or floor, this cluster's default must not apply to the copy
+/// either.
 fn with_absent_as_off(mut configs: Vec<SourceConfig>) -> Vec<SourceConfig> {
+    if configs.iter().any(|config| config.key == CLEANUP_POLICY && !has_delete(&config.value)) {
+        configs.retain(|config| !is_hold_or_floor(&config.key));
+    }
     for (key, off) in SWITCHED_OFF {
         if configs.iter().all(|config| config.key != key) {
             configs.push(SourceConfig {
@@ -207,7 +214,7 @@ fn changes(
         };
         problems.push(Aspect::Configs.different(text).of(topic));
     }
-    unset_hold_and_floor_without_delete(&mut changes, here);
+    end_hold_and_floor_without_delete(&mut changes, here);
     let current = link.local.image.load().topic(topic).map(|_| here.overrides);
     let check = |next: &Overrides| link.local.admin.check_retention(topic, current, next);
     for (key, refusal) in drop_refused(&mut changes, here, check) {
@@ -221,16 +228,19 @@ fn changes(
 }
 
 /// A policy without delete is refused beside a hold or a floor. The copy must follow it all the
-/// same, or its limits would delete records that the source keeps.
-fn unset_hold_and_floor_without_delete(changes: &mut NewConfigs, here: &Here<'_>) {
+/// same, or its limits would delete records that the source keeps. One that was set here stays,
+/// and the refusal then stops all changes of the topic.
+fn end_hold_and_floor_without_delete(changes: &mut NewConfigs, here: &Here<'_>) {
     let Some((_, policy)) = changes.iter().find(|(key, _)| key == CLEANUP_POLICY) else { return };
     let policy = policy.as_ref().or(here.defaults.get(CLEANUP_POLICY));
-    if policy.is_none_or(|list| list.split(',').any(|policy| policy.trim() == "delete")) {
+    if policy.is_none_or(|policy| has_delete(policy)) {
         return;
     }
-    for (key, _) in SWITCHED_OFF {
-        if is_switched_on(here.overrides, key) && changes.iter().all(|(name, _)| name != key) {
-            changes.push((key.to_owned(), None));
+    for (key, off) in SWITCHED_OFF {
+        let default = here.defaults.get(key).map_or(off, String::as_str);
+        let is_on = here.overrides.get(key).map_or(default, String::as_str) != off;
+        if is_on && !here.own.contains(key) && changes.iter().all(|(name, _)| name != key) {
+            changes.push((key.to_owned(), (default != off).then(|| off.to_owned())));
         }
     }
 }
@@ -433,16 +443,28 @@ mod tests {
 
     #[test]
     fn a_copy_loses_its_hold_and_floor_when_its_policy_loses_delete() {
-        let defaults = &overrides(&[(CLEANUP_POLICY, "delete")]);
-        let overrides = &overrides(&[(RETENTION_GROUPS, "a"), (RETENTION_MIN_MS, "5")]);
-        let here = Here { defaults, overrides, own: &BTreeSet::new(), keeps_more: true };
-        let added = |policy: Option<&str>| {
-            let mut changes = vec![(CLEANUP_POLICY.to_owned(), policy.map(str::to_owned))];
-            unset_hold_and_floor_without_delete(&mut changes, &here);
+        let added = |policy: &str, here: &Here<'_>| {
+            let mut changes = vec![(CLEANUP_POLICY.to_owned(), Some(policy.to_owned()))];
+            end_hold_and_floor_without_delete(&mut changes, here);
             changes.split_off(1)
         };
-        assert_eq!(added(Some("compact")), SWITCHED_OFF.map(|(key, _)| (key.to_owned(), None)));
-        assert_eq!([added(Some("compact, delete")), added(None)], [[], []]);
+        let on = &overrides(&[(RETENTION_GROUPS, "a"), (RETENTION_MIN_MS, "5")]);
+        let (none, own) = (&Overrides::new(), &BTreeSet::new());
+        let copied = Here { defaults: none, overrides: on, own, keeps_more: true };
+        assert_eq!(added("compact", &copied), SWITCHED_OFF.map(|(key, _)| (key.to_owned(), None)));
+        assert_eq!(added("compact, delete", &copied), []);
+        let inherited = Here { defaults: on, overrides: none, ..copied };
+        let off = SWITCHED_OFF.map(|(key, off)| (key.to_owned(), Some(off.to_owned())));
+        assert_eq!(added("compact", &inherited), off);
+        let set_here = Here { own: &on.keys().cloned().collect(), ..copied };
+        assert_eq!(added("compact", &set_here), []);
+    }
+
+    #[test]
+    fn a_hold_that_has_no_effect_at_the_source_is_not_copied() {
+        let listed =
+            vec![config(CLEANUP_POLICY, "compact", false), config(RETENTION_GROUPS, "a", true)];
+        assert!(with_absent_as_off(listed).iter().all(|config| config.value != "a"));
     }
 
     #[test]
