@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Types the `console` blocks of the README, the tutorial and some guides into a shell, and compares the output with the page's.
+"""Types the `console` blocks of the tutorial and some guides into a shell, and compares the output with the page's.
 
 usage: pages.py FOLDER [PAGE…]        FOLDER has `ottla`
 
@@ -25,7 +25,7 @@ from servers.process import TIMEOUT_S  # noqa: E402
 
 # These expect that `ottla dev` runs. The other pages start their own servers.
 GUIDES = [f"docs/develop/{name}.md" for name in ("queues", "records", "schemas", "transactions")] + ["docs/operate/operations.md"]
-PAGES = ["README.md", "docs/start/tutorial.md", *GUIDES]
+PAGES = ["docs/operate/cluster.md", "docs/start/tutorial.md", *GUIDES]
 # A page's ports are these, followed by the server's ID.
 PORT_PREFIXES = ["218", "288", "909"]
 # Commands that show a state which a reader reaches by typing more slowly. They change nothing, so the test repeats them.
