@@ -271,11 +271,15 @@ impl Figures {
                 ("dropped_audit_lines", "Lines missing from the audit log", {
                     pages.parts.audit.as_ref().map_or(0, |log| log.dropped_lines())
                 }),
-                ("logins", "Successful logins by SASL or certificate", metrics.logins.get()),
-                ("expired_logins", "Connections closed because their login was not renewed", {
+                (
+                    "logins",
+                    "Successful authentications by SASL or certificate",
+                    metrics.logins.get(),
+                ),
+                ("expired_logins", "Connections closed for not re-authenticating", {
                     metrics.expired_logins.get()
                 }),
-                ("failed_logins", "Failed SASL logins and TLS handshakes", {
+                ("failed_logins", "Failed SASL authentications and TLS handshakes", {
                     metrics.failed_logins.get()
                 }),
                 ("failed_schema_validations", "Batches that do not fit their topic's schemas", {

@@ -322,7 +322,7 @@ impl Schemas {
             None => match timeout(TREE_TIMEOUT, self.admin.last_schema_ids()).await {
                 Ok(Ok(last_ids)) => (origin, last_ids),
                 _ => {
-                    let text = "Cannot read the last schema ids from the coordinators.";
+                    let text = "Cannot read the last schema IDs from the coordinators.";
                     return Err(Setback::Passing(ApiError::new(50001, text)));
                 }
             },
@@ -373,7 +373,7 @@ impl Schemas {
         let noting = tasks::spawn(async move {
             let raised = timeout(NOTING_TIMEOUT, admin.raise_last_schema_ids(&issued)).await;
             if let Err(error) = raised.unwrap_or_else(|elapsed| Err(elapsed.into())) {
-                warn!(%error, "cannot store the last schema ids on the coordinators");
+                warn!(%error, "cannot store the last schema IDs on the coordinators");
                 is_due.store(true, Ordering::Relaxed);
             }
         });

@@ -23,7 +23,7 @@ pub struct Serve {
     /// Broker ID, unique in the cluster (node.id)
     #[arg(long)]
     id: Option<i32>,
-    /// Data folder (log.dirs)
+    /// Data directory (log.dirs)
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
     /// Address on which to listen for clients and brokers (listeners); port 0 takes a free one

@@ -119,7 +119,7 @@ impl AuditLog {
         let failed = |error: io::Error| {
             let path = config.file.display();
             let text = format!(
-                "audit.log.file: cannot write to {path}: {error}; its folder must exist and be \
+                "audit.log.file: cannot write to {path}: {error}; its directory must exist and be \
                  writable"
             );
             io::Error::new(error.kind(), text)

@@ -495,7 +495,7 @@ impl ProducerIdBlock {
                 Ok(Self { broker_id: json.broker, first, last })
             }
             _ => invalid_content(format!(
-                "invalid producer id block: {} to {}",
+                "invalid producer ID block: {} to {}",
                 json.block_start, json.block_end
             )),
         }

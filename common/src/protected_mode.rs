@@ -31,12 +31,12 @@ pub const REGISTRY: &str = "REGISTRY";
 /// Only its presence counts.
 pub const MARKER_FILE: &str = "protected-mode";
 
-const MARKER_TEXT: &str = "Listeners without a login serve only this machine, unless \
+const MARKER_TEXT: &str = "Listeners without authentication serve only this machine, unless \
     insecure.listeners names them.\n";
 
 const INHERITED: &str = "its data comes from a build without protected mode. Run \"ottla secure \
-    init\" to set up logins, or set insecure.listeners to the listeners that stay open (to nothing \
-    for none)";
+    init\" to set up authentication, or set insecure.listeners to the listeners that stay open (to \
+    nothing for none)";
 
 /// The number of refused addresses that a listener remembers. Refusals of further ones are logged
 /// once per [`LOGGED_EVERY`].
@@ -80,7 +80,7 @@ impl ProtectedMode {
             for folder in folders {
                 if let Err(error) = mark(folder) {
                     let file = folder.join(MARKER_FILE);
-                    warn!(file = %file.display(), %error, "cannot mark a data folder as protected");
+                    warn!(file = %file.display(), %error, "cannot mark a directory as protected");
                 }
             }
         }
@@ -111,7 +111,7 @@ impl ProtectedMode {
     pub fn open(&self, listener: GuardedListener<'_>, reason: &str) -> PeerGuard {
         if listener.is_exposed() {
             let GuardedListener { name, address, .. } = listener;
-            warn!("listener {name} ({address}) serves anyone without a login: {reason}");
+            warn!("listener {name} ({address}) serves anyone without authentication: {reason}");
             self.open.lock().push(name.to_owned());
         }
         PeerGuard::default()
@@ -125,7 +125,8 @@ impl ProtectedMode {
     /// The same as a sentence for `/health`.
     pub fn warning(&self) -> Option<String> {
         let names = self.open_listeners().join(", ");
-        (!names.is_empty()).then(|| format!("open to anyone, without a login: listener {names}"))
+        (!names.is_empty())
+            .then(|| format!("open to anyone, without authentication: listener {names}"))
     }
 }
 
@@ -184,9 +185,9 @@ impl PeerGuard {
         if let Some(refusals) = self.0.as_ref().filter(|refusals| refusals.is_news(peer.ip())) {
             let name = &refusals.listener;
             warn!(
-                "refused {peer}: listener {name} has no login, so it serves only this machine \
-                 (protected mode). Run \"ottla secure init\" to set up TLS and logins, or add \
-                 {name} to {KEY} to serve anyone who can reach it"
+                "refused {peer}: listener {name} has no authentication, so it serves only this \
+                 machine (protected mode). Run \"ottla secure init\" to set up TLS and \
+                 authentication, or add {name} to {KEY} to serve anyone who can reach it"
             );
         }
     }

@@ -29,7 +29,7 @@ pub struct Serve {
     /// Member ID, unique in the ensemble [default: 1]
     #[arg(long)]
     id: Option<u64>,
-    /// Data folder
+    /// Data directory
     #[arg(long)]
     dir: Option<PathBuf>,
     /// Address on which to listen for clients; port 0 takes a free one [default: 127.0.0.1:2181]

@@ -1,4 +1,4 @@
-# Three coordinators and three brokers with TLS, logins and ACLs:
+# Three coordinators and three brokers with TLS, authentication and ACLs:
 #   docker compose up -d
 #   docker compose run --rm cli topics create greetings
 # Clients join the network of this project, and use the files in the volume "secure".

@@ -77,7 +77,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Syncs on a disk of {{ $labels.instance }} take a second or more"
+          summary: "Fsyncs on a disk of {{ $labels.instance }} take a second or more"
       - alert: OttlaDiskFull
         expr: ottla_broker_full_log_dirs > 0
         for: 30s

@@ -30,7 +30,7 @@ from servers import until
 
 SKIPPED = 77
 READY = "Transitioning from RECOVERY to RUNNING"
-OPEN = "serves anyone without a login"
+OPEN = "serves anyone without authentication"
 SECRETS = "/etc/kafka/secrets"
 
 FILES = configparser.ConfigParser(interpolation=None, delimiters="=")
@@ -443,7 +443,7 @@ def our_compose_file(engine):
     kept.rename(broker.path(volume))
     broker.start().until_logged(READY)
     assert output(broker.exec("ottla", "consume", "peer", "--from-beginning", "-n", "1")) == "hello\n"
-    assert "ignoring a folder" not in broker.log()
+    assert "ignoring a directory" not in broker.log()
     from_host("localhost:9092")
     for host in ("localhost", "ottla"):
         until(lambda: page(8081, "/subjects", host) == "[]", f"the registry answers as {host}", TIMEOUT_S)

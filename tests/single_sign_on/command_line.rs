@@ -20,16 +20,19 @@ async fn commands_act_as_the_person_from_login_to_logout() {
     let site = Site::start().await;
     assert_says(outcome(&site, "topics list").unwrap_err(), "run \"ottla login\"");
     let said = outcome(&site, "login").unwrap();
-    assert!(said.contains("WDJB-MJHT") && said.ends_with("Logged in as alice\n"), "{said}");
+    assert!(said.contains("WDJB-MJHT") && said.ends_with("Signed in as alice\n"), "{said}");
     let topics = outcome(&site, "topics list").unwrap();
     assert!(topics.contains("orders") && !topics.contains("salaries"), "{topics}");
     assert_eq!(outcome(&site, "logout").unwrap(), "Logged out alice\n");
     assert!(site.provider.state.lock().live.is_empty());
-    assert_says(outcome(&site, "topics list").unwrap_err(), "not logged in");
-    assert_eq!(outcome(&site, "logout").unwrap(), "Not logged in\n");
+    assert_says(outcome(&site, "topics list").unwrap_err(), "not signed in");
+    assert_eq!(outcome(&site, "logout").unwrap(), "Not signed in\n");
 
     site.set_profile(&format!("{}sasl.username=bob", site.provider.properties()));
-    assert_says(outcome(&site, "login").unwrap_err(), "sasl.username belongs to another login");
+    assert_says(
+        outcome(&site, "login").unwrap_err(),
+        "sasl.username belongs to another authentication method",
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

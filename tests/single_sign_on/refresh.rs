@@ -209,7 +209,7 @@ async fn a_running_command_notices_a_logout_and_takes_no_other_persons_login() {
     let running = stored.open();
     running.prepare().await.unwrap();
     stored.open().log_out().await.unwrap().unwrap();
-    assert_says(running.access_token().await.unwrap_err(), "not logged in");
+    assert_says(running.access_token().await.unwrap_err(), "not signed in");
     stored.provider.state.lock().id_claims = json!({"sub": "id-2"});
     stored.open().log_in(stored.provider.log_in().await.unwrap()).await.unwrap();
     assert_says(running.access_token().await.unwrap_err(), "another user");

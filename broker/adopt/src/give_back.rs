@@ -105,8 +105,8 @@ fn refuse_evicted(node: &KafkaNode, findings: &mut Findings) {
         &format!("broker {} has records of these partitions only in the bucket", node.id),
         &evicted,
         "Start the brokers, set remote.storage.enable=false and \
-         remote.log.download.on.disable=true for the topics, and wait until no partition's folder \
-         has a file named evicted",
+         remote.log.download.on.disable=true for the topics, and wait until no partition's \
+         directory has a file named evicted",
     );
 }
 
@@ -115,7 +115,7 @@ async fn cancel(client: &Client, nodes: &[&KafkaNode]) -> anyhow::Result<Vec<i32
     let _locks = nodes.iter().map(|node| node.lock()).collect::<anyhow::Result<Vec<_>>>()?;
     if let Some(KafkaNode { id, .. }) = nodes.iter().find(|node| node.was_used()) {
         bail!(
-            "Ottla has run on the folders of node {id}, but the coordinators at {} have not \
+            "Ottla has run on the directories of node {id}, but the coordinators at {} have not \
              imported the cluster; name those that the broker used",
             client.addresses()
         );

@@ -78,7 +78,7 @@ pub(crate) fn plan(
          show where they diverge",
         &diverging,
         "Run --back, let Kafka bring them in sync and stop the producers before the brokers; or \
-         move these folders away",
+         move these directories away",
     );
     let what = "no replica that was in sync has a log of these partitions";
     match is_unclean {

@@ -94,13 +94,13 @@ impl TakeOver<'_> {
             let id = node.id;
             match &imported {
                 None if node.was_used() => bail!(
-                    "Ottla has run on the folders of node {id}, but not with an adoption that the \
-                     coordinators at {} know of",
+                    "Ottla has run on the directories of node {id}, but not with an adoption that \
+                     the coordinators at {} know of",
                     self.client.addresses()
                 ),
                 Some(state) if state.nodes.contains(&id) => ensure!(
                     node.is_taken()?,
-                    "node {id} was adopted already, but not with these folders"
+                    "node {id} was adopted already, but not with these directories"
                 ),
                 // A node that was left out may follow later. It is in no ISR.
                 Some(_) if node.was_used() => {}

@@ -88,7 +88,10 @@ impl TreeCopy {
         let is_kafkas = |path: &str| KAFKA_PATHS.iter().any(|top| path.starts_with(top));
         let hidden = unseen.iter().find(|(path, count)| **count > 0 && is_kafkas(path));
         if let Some((path, _)) = hidden {
-            bail!("znodes below {path} may not be read; use the brokers' login (coordinator.user)");
+            bail!(
+                "znodes below {path} may not be read; use the brokers' credentials \
+                 (coordinator.user)"
+            );
         }
         let state = nodes.iter().find(|node| node.path == AdoptionPhase::PATH);
         let state_version = state.map(|node| node.stat.version);

@@ -60,7 +60,7 @@ pub async fn check(bucket: &Bucket, own: BucketOwner) -> Result<(), BucketError>
     if !all.iter().any(|owner| owner.id == own.id) {
         return Err(BucketError::Refused(format!(
             "this is not the bucket that the cluster uses: it lacks {}. All brokers need the same \
-             bucket.url, and a folder must be mounted and shared by them. If the cluster's \
+             bucket.url, and a directory must be mounted and shared by them. If the cluster's \
              bucket is lost for good, \"ottla bucket replace\" puts this one in its place",
             key(cluster_id, own)
         )));

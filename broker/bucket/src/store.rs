@@ -54,8 +54,8 @@ pub fn open(config: &BucketConfig) -> Result<Arc<dyn ObjectStore>, BucketError> 
         Some((name, prefix)) => return Ok(Arc::new(s3::S3Store::new(name, prefix, &config.s3)?)),
         #[cfg(not(feature = "s3"))]
         Some(_) => {
-            "this build of Ottla cannot use S3. Take a package or the image, build it with \
-             \"cargo build --release --features s3\", or set bucket.url to a folder"
+            "this build of Ottla cannot use S3. Take a package or the image, build it with \"cargo \
+             build --release --features s3\", or set bucket.url to a directory"
         }
         None => "no bucket is configured: set bucket.url",
     };

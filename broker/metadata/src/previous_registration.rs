@@ -28,7 +28,7 @@ pub struct IdHolder {
 
 impl fmt::Display for IdHolder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "broker id {} is registered by the process at ", self.broker_id)?;
+        write!(f, "broker ID {} is registered by the process at ", self.broker_id)?;
         match self.registration.endpoints.first() {
             Some(endpoint) => write!(f, "{}:{}", endpoint.host, endpoint.port)?,
             None => f.write_str("an unknown address")?,
@@ -151,7 +151,7 @@ mod tests {
             ..BrokerRegistration::default()
         };
         let holder = IdHolder { broker_id: BrokerId(3), registration };
-        let said = "broker id 3 is registered by the process at b1.example:9092 \
+        let said = "broker ID 3 is registered by the process at b1.example:9092 \
                     since 2023-11-14T22:13:20Z";
         assert_eq!(holder.to_string(), said);
     }

@@ -174,7 +174,7 @@ impl Registry {
         let (name, id) = (names::context_of(subject), version.id);
         if let Some(known) = self.usage(name, id).map(|usage| &usage.schema) {
             if known.definition.text != version.schema.definition.text {
-                return Err(ApiError::new(409, format!("The id {id} has another schema already.")));
+                return Err(ApiError::new(409, format!("The ID {id} has another schema already.")));
             }
             version.schema = known.clone();
         }

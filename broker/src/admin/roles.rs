@@ -65,7 +65,7 @@ impl ClusterAdmin {
         let names: Vec<String> = roles.map(|(name, _)| name.clone()).collect();
         for name in names {
             self.edit(&StoredRole::path(&name), &edit).await?;
-            info!(?user, role = name, "took the rights of a role from a deleted user");
+            info!(?user, role = name, "revoked a role's permissions from a deleted user");
         }
         Ok(())
     }

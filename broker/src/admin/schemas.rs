@@ -89,7 +89,7 @@ impl ClusterAdmin {
 /// An unreadable value counts as empty and is replaced: the topic has the last ids too.
 fn decode(data: &[u8]) -> LastIds {
     serde_json::from_slice(data).unwrap_or_else(|error| {
-        tracing::warn!(%error, "cannot read {LAST_IDS_PATH}; using only the ids in the topic");
+        tracing::warn!(%error, "cannot read {LAST_IDS_PATH}; using only the IDs in the topic");
         LastIds::default()
     })
 }

@@ -117,7 +117,7 @@ pub(crate) async fn refuse_taken_id(
 fn id_in_use(holder: &IdHolder) -> Error {
     Error::IdInUse(format!(
         "{holder}, which is alive. Stop that process, or give this broker another node.id and \
-         empty log directories. If this is a copy of that broker's folder, do not start it"
+         empty log directories. If this is a copy of that broker's directory, do not start it"
     ))
 }
 

@@ -33,8 +33,9 @@ pub(super) fn warnings(config: &BrokerConfig) -> Vec<String> {
         let is_alone = config.sasl.listeners.get(name).is_some_and(|it| it.mechanisms.len() == 1);
         if is_alone && config.registry.listen.is_some() && config.registry.secured_as == *name {
             warnings.push(format!(
-                "nobody can log in to the schema registry: it takes no Kerberos tickets, and the \
-                 listener {name} has only GSSAPI. Add SCRAM-SHA-512 to sasl.enabled.mechanisms"
+                "no client can authenticate to the schema registry: it accepts no Kerberos \
+                 tickets, and the listener {name} has only GSSAPI. Add SCRAM-SHA-512 to \
+                 sasl.enabled.mechanisms"
             ));
         }
     }

@@ -51,8 +51,8 @@ fn warn_of_open_tree(parts: &Parts) {
     let has_identity = parts.admin.coordinator_login().has_identity();
     if restricts && !(has_identity && parts.config.access.coordinator_set_acl) {
         warn!(
-            "this broker checks logins or ACLs, but sets no ACLs on its znodes: any client of the \
-             coordinators may be able to change users and ACLs, and to act as a broker. Set \
+            "this broker uses authentication or ACLs, but sets no ACLs on its znodes: any client \
+             of the coordinators may be able to change users and ACLs, and to act as a broker. Set \
              coordinator.user and coordinator.password, and leave coordinator.set.acl on"
         );
     }
@@ -122,7 +122,7 @@ async fn review_sessions(parts: Arc<Parts>, shutdown: Shutdown) {
 async fn watch_memberships(parts: Arc<Parts>, shutdown: Shutdown) {
     if parts.config.sasl.reads_groups() {
         let acls = membership_warnings::group_acls(&parts.image.load());
-        info!(acls, "ACLs for groups apply to logins with OAuth tokens");
+        info!(acls, "ACLs for groups apply to clients that authenticate with OAuth tokens");
         let warnings = membership_warnings::listeners_without_groups(&parts.config.sasl);
         warnings.iter().for_each(|warning| warn!("{warning}"));
     }

@@ -55,7 +55,7 @@ pub(super) fn audit_problem(config: &BrokerConfig) -> Option<String> {
     let error = check_writable(file).err().filter(|_| !file.parent().is_some_and(is_created))?;
     let file = file.display();
     Some(format!(
-        "audit.log.file: cannot write to {file}: {error}; its folder must exist and be writable"
+        "audit.log.file: cannot write to {file}: {error}; its directory must exist and be writable"
     ))
 }
 

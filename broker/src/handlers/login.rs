@@ -205,11 +205,11 @@ impl Turn<'_> {
                 Ok(Outcome::Failed {
                     reply: context
                         .reply(ApiVersionsResponse { error_code, ..Default::default() })?,
-                    failure: LoginFailure::open("ApiVersions request in the middle of the login"),
+                    failure: LoginFailure::open("ApiVersions request during authentication"),
                 })
             }
             _ => Err(Close::Refused(format!(
-                "{} request without a login: the client needs security.protocol={}",
+                "{} request without authentication: the client needs security.protocol={}",
                 key.name(),
                 context.connection.protocol
             ))),
@@ -251,7 +251,7 @@ impl Turn<'_> {
             },
             Err(HandshakeRefusal::OutOfOrder) => Outcome::Failed {
                 reply: reply(ErrorCode::IllegalSaslState)?,
-                failure: LoginFailure::open("SaslHandshake in the middle of a login"),
+                failure: LoginFailure::open("SaslHandshake during authentication"),
             },
         })
     }
@@ -269,7 +269,8 @@ impl Turn<'_> {
             })
         };
         if self.session.is_open(monotonic_ms) {
-            let reply = refusal(ErrorCode::IllegalSaslState, "The client has already logged in.");
+            let reply =
+                refusal(ErrorCode::IllegalSaslState, "The client has already authenticated.");
             return reply.map(Outcome::Reply);
         }
         let error = match self.session.is_exchanging() {
@@ -322,7 +323,8 @@ impl Turn<'_> {
             }
             connection.groups.store(login.groups.clone());
             connection.login.set_framing(Framing::Requests);
-            debug!(peer = %connection.peer, user = ?login.principal.name, is_token, "logged in");
+            let user = &login.principal.name;
+            debug!(peer = %connection.peer, ?user, is_token, "client authenticated");
             let logins = &self.context.parts.logins;
             logins.report_login(attempt(self.context, self.session), &login.principal);
         }

@@ -22,8 +22,8 @@ pub(super) enum SourceError {
     #[error("{0} must be the URL of a provider, not a file")]
     TokenFile(&'static str),
     #[error(
-        "a mirror logs in with Kerberos only by a keytab that mirror.kerberos.keytabs lists in \
-         every broker's file"
+        "a mirror can use Kerberos only with a keytab that mirror.kerberos.keytabs lists in every \
+         broker's file"
     )]
     Keytab,
     #[error("{0}")]

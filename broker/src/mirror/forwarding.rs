@@ -217,7 +217,7 @@ fn answers(
             }
             // The producer would look for the fault in its own rights.
             ErrorCode::TopicAuthorizationFailed | ErrorCode::ClusterAuthorizationFailed => {
-                let text = format!("{text} The mirror's login needs Write on the topic there.");
+                let text = format!("{text} The mirror's user needs Write on the topic there.");
                 return failure(ErrorCode::PolicyViolation, &text);
             }
             // These concern the source's leaders and metadata, not this cluster's.

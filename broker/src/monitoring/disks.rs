@@ -29,7 +29,7 @@ pub(super) fn gauges(parts: &Parts, are_alone: bool) -> [GaugeFigure; 5] {
         ("stalled_log_dirs", "Log directories on disks that hang", {
             count(|dir| dir.health().is_stalled())
         }),
-        ("slow_log_dirs", "Log directories whose syncs take a second or more", {
+        ("slow_log_dirs", "Log directories whose fsyncs take a second or more", {
             count(|dir| dir.health().slow_sync_ms().is_some())
         }),
     ]

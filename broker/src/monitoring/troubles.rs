@@ -69,7 +69,7 @@ pub(super) fn slow_disks(parts: &Parts) -> impl Iterator<Item = String> {
             ));
         }
         let seconds = dir.health().slow_sync_ms()? as f64 / 1000.0;
-        Some(format!("the disk of log directory {path} is slow: syncs take {seconds:.1} s"))
+        Some(format!("the disk of log directory {path} is slow: fsyncs take {seconds:.1} s"))
     })
 }
 

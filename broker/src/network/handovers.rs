@@ -109,7 +109,7 @@ impl IntroducedClient {
             tls.identify(info, subject.as_deref())?;
         }
         if self.introduction.needs_login && !has_login(info.protocol, subject.as_deref()) {
-            let reason = "the coordinator requires a login, and this listener asks for none";
+            let reason = "the coordinator requires authentication, and this listener does not";
             return Err(Close::Refused(reason.to_owned()));
         }
         Ok(())

@@ -30,7 +30,7 @@ use super::{Close, ConnectionInfo, Dispatch};
 /// How often rejected, delayed and failed connections are logged.
 const LOGGED_EVERY: Duration = Duration::from_secs(10);
 
-const PROTECTED: &str = "protected mode admits only this machine without a login";
+const PROTECTED: &str = "protected mode admits only this machine without authentication";
 
 /// A client with a wrong password or wrong settings tries again many times a second, so warnings
 /// are limited for each address and kind of failure.

@@ -213,7 +213,7 @@ impl Disk {
             let size = size_text(survey.expendable_bytes as f64);
             format!(
                 "only {size} may go early. The rest is younger, belongs to other topics or \
-                 programs, or is needed by a group in retention.groups"
+                 applications, or is needed by a group in retention.groups"
             )
         } else {
             "it waits for leaders to delete, or for uploads to the bucket".to_owned()

@@ -59,7 +59,7 @@ pub(super) fn login(
 /// so the realm's `admin` need not be the cluster's.
 fn conflict(name: &str, has_password: bool, shared_users: &[String]) -> Option<&'static str> {
     if Principal::user(name).is_anonymous() {
-        return Some("the user of clients without a login");
+        return Some("the user of unauthenticated clients");
     }
     let is_shared = shared_users.iter().any(|user| user == name || user == "*");
     (has_password && !is_shared).then_some(

@@ -151,7 +151,7 @@ impl ProviderKeys {
         self.keys.load().is_empty().then(|| {
             format!(
                 "{} (sasl.oauthbearer.jwks.endpoint.url) has no signing key of type RSA, P-256, \
-                 P-384, P-521 or Ed25519, so no token can log in",
+                 P-384, P-521 or Ed25519, so no token is accepted",
                 http_client::shown_url(&self.config.jwks_url)
             )
         })
@@ -197,7 +197,7 @@ impl ProviderKeys {
             Err(error) if self.has_keys() => {
                 Some(format!("{error}; the keys loaded before stay in use"))
             }
-            Err(error) => Some(format!("{error}; no token can log in until that succeeds")),
+            Err(error) => Some(format!("{error}; no token is accepted until that succeeds")),
         };
         match problem {
             Some(problem) if problems.set(&key, problem.as_str()) => warn!("{problem}"),

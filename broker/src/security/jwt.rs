@@ -83,7 +83,8 @@ pub(crate) fn fallback_warning(config: &OauthConfig) -> Option<String> {
     ["appid", "azp", "cid", "client_id", "oid", "sub"].contains(&fallback).then(|| {
         format!(
             "people's tokens may have the claim {fallback} too ({}): a person who gets a token \
-             without {subject} logs in under another name, which no Deny for the person reaches",
+             without {subject} authenticates under another name, which no Deny for the person \
+             reaches",
             OauthConfig::FALLBACK_CLAIM_KEY
         )
     })

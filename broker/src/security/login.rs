@@ -290,7 +290,7 @@ impl LoginSession {
                 format!("user {}: {cause}", shown(&login.principal.name))
             }
             (_, None) if waited_ms < limits::LOGIN_TIMEOUT.as_millis() => return None,
-            (_, None) => format!("no login within {} s", limits::LOGIN_TIMEOUT.as_secs()),
+            (_, None) => format!("not authenticated within {} s", limits::LOGIN_TIMEOUT.as_secs()),
         };
         self.end();
         Some(reason)

@@ -258,7 +258,7 @@ impl Log {
         if write.producer_id < 0 || write.producer_epoch < 0 {
             let (producer_id, producer_epoch) = (write.producer_id, write.producer_epoch);
             let message = format!(
-                "a transactional batch has producer id {producer_id} and epoch {producer_epoch}: \
+                "a transactional batch has producer ID {producer_id} and epoch {producer_epoch}: \
                  neither may be negative"
             );
             return Err(AppendError::InvalidRecord { message, record_errors: Vec::new() });

@@ -310,7 +310,7 @@ impl Recovery<'_> {
             (Content::Damaged(what), None) => {
                 let what = format!(
                     "{what}, so the records may be those of an earlier topic of this name. If not, \
-                     remove the file; otherwise move the partition's folder away"
+                     remove the file; otherwise move the partition's directory away"
                 );
                 Err(StorageError::Corrupt { path, what })
             }

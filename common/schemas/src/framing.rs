@@ -74,7 +74,7 @@ impl<'a> Framed<'a> {
         let has_path = format == Format::Protobuf && !(self.bare.is_some() && input.0.is_empty());
         let path = if has_path { read_path(&mut input) } else { Some(Vec::new()) };
         let Some(path) = path else {
-            return Err(PayloadError::new("no valid Protobuf message index follows the schema id"));
+            return Err(PayloadError::new("no valid Protobuf message index follows the schema ID"));
         };
         Ok(Frame { path, payload: self.bare.unwrap_or(input.0) })
     }
@@ -84,9 +84,9 @@ impl<'a> Framed<'a> {
 fn no_id(bytes: &[u8], is_header: bool) -> PayloadError {
     let place = if is_header { "the schema header" } else { "the data" };
     PayloadError::new(match bytes.first() {
-        None => format!("no schema id: {place} is empty"),
-        Some(&(ID_MAGIC | GUID_MAGIC)) => format!("no schema id: {place} is too short"),
-        Some(byte) => format!("no schema id: {place} begins with the byte {byte:#04x}, not 0 or 1"),
+        None => format!("no schema ID: {place} is empty"),
+        Some(&(ID_MAGIC | GUID_MAGIC)) => format!("no schema ID: {place} is too short"),
+        Some(byte) => format!("no schema ID: {place} begins with the byte {byte:#04x}, not 0 or 1"),
     })
 }
 

@@ -91,9 +91,9 @@ fn a_header_names_the_schema_of_a_bare_payload() {
 #[test]
 fn bad_frames_are_refused() {
     let error = |header, data| Framed::read(header, data).unwrap_err().to_string();
-    assert_eq!(error(None, b"{}"), "no schema id: the data begins with the byte 0x7b, not 0 or 1");
-    assert_eq!(error(None, b"\0\0\0"), "no schema id: the data is too short");
-    assert_eq!(error(Some(b""), b"\0\0\0\0\0"), "no schema id: the schema header is empty");
+    assert_eq!(error(None, b"{}"), "no schema ID: the data begins with the byte 0x7b, not 0 or 1");
+    assert_eq!(error(None, b"\0\0\0"), "no schema ID: the data is too short");
+    assert_eq!(error(Some(b""), b"\0\0\0\0\0"), "no schema ID: the schema header is empty");
     for path in [&[][..], &[1], &[2], &[2, 1], &[0xfe, 0xff, 0xff, 0xff, 0x0f]] {
         let value = [&[0, 0, 0, 0, 1], path].concat();
         assert!(Framed::read(None, &value).unwrap().split(Format::Protobuf).is_err(), "{path:?}");

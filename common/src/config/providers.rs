@@ -145,7 +145,7 @@ impl Provider {
             }
             (Self::File(_), _) => Err("expected a path, a colon and a key".to_owned()),
             (Self::Directory(_), _) => {
-                Err("expected a folder, a colon and the name of a file in it".to_owned())
+                Err("expected a directory, a colon and the name of a file in it".to_owned())
             }
             (Self::Java, _) => Err(format!(
                 "Ottla loads no Java classes; the provider's class must be {PACKAGE}{}",

@@ -209,14 +209,17 @@ impl SaslLogin {
         let is_of_oauth = |key: &&str| key.starts_with("sasl.oauthbearer.");
         let mut of_oauth = SASL_KEYS.into_iter().filter(is_of_oauth);
         if let Some(key) = of_oauth.find(|key| properties.value(&[*key]).is_some()) {
-            return Err(properties.invalid(key, "is for an OAuth provider, not for an IAM login"));
+            return Err(
+                properties.invalid(key, "is for an OAuth provider, not for IAM authentication")
+            );
         }
         let value = |key: &str| {
             let text = properties.value(&[key]).map(|text| text.trim().to_owned());
             text.filter(|text| !text.is_empty())
         };
         let required = |key: &str| {
-            let reason = "must be set for an IAM login; Ottla looks for no credentials by itself";
+            let reason =
+                "must be set for IAM authentication; Ottla looks for no credentials by itself";
             value(key).ok_or_else(|| properties.invalid(key, reason))
         };
         let (user, password) = (required(AWS_KEY_ID)?, Secret::new(required(AWS_SECRET_KEY)?));
@@ -332,7 +335,7 @@ mod tests {
         let provider = format!("{TOKEN_URL}=file:token");
         for (mechanism, more, reason) in [
             ("AWS_MSK_IAM", profile.as_str(), "no profile"),
-            ("OAUTHBEARER", provider.as_str(), "not for an IAM login"),
+            ("OAUTHBEARER", provider.as_str(), "not for IAM authentication"),
             ("OAUTHBEARER", "sasl.aws.region=example.com/", "such as"),
             ("PLAIN", "sasl.username=u\nsasl.password=p", "needs sasl.mechanism"),
         ] {

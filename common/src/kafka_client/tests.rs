@@ -234,7 +234,7 @@ async fn a_response_with_the_wrong_correlation_id_closes_the_connection() {
     let (header, _) = broker.receive_heartbeat().await;
     broker.answer(3, header.correlation_id + 1, &HeartbeatResponse::default()).await;
     let error = pending.await.unwrap_err();
-    assert!(error.to_string().contains("correlation id of another"), "{error}");
+    assert!(error.to_string().contains("correlation ID of another"), "{error}");
     assert!(connection.send(&heartbeat(2)).await.is_err());
 }
 

@@ -194,7 +194,7 @@ impl Shared {
         let first = self.state.lock().in_flight.pop_front();
         let first = first.ok_or("a response without a request")?;
         if first.correlation_id != correlation_id {
-            let reason = "a response with the correlation id of another request";
+            let reason = "a response with the correlation ID of another request";
             let _ = first.answer.send(Err(self.disconnected(first.api, Some(reason))));
             return Err(reason);
         }

@@ -162,11 +162,11 @@ impl KerberosAcceptor {
         match self.seen.note(authenticator, wall_time_ms(), period_ms) {
             Sighting::First => {}
             Sighting::Replay => {
-                return refuse("the Kerberos login is a replay", "it was accepted before");
+                return refuse("the Kerberos authentication is a replay", "it was accepted before");
             }
             Sighting::NoRoom => {
                 let details = "there is no room to remember more, so replays could not be detected";
-                return refuse("too many Kerberos logins in the last minutes", details);
+                return refuse("too many Kerberos authentications in the last minutes", details);
             }
         }
         let offer = context.wrap(&NO_SECURITY_LAYER).map_err(KerberosRefusal::of_server)?;

@@ -105,7 +105,9 @@ impl NameRules {
 
     fn new(text: &str, rules: Vec<Rule>) -> Result<Self, String> {
         if rules.is_empty() {
-            return Err("expected a rule, such as DEFAULT: without one nobody can log in".into());
+            return Err(
+                "expected a rule, such as DEFAULT: without one no client can authenticate".into()
+            );
         }
         Ok(Self { text: text.to_owned(), rules })
     }

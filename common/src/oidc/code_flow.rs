@@ -60,7 +60,7 @@ impl IdentityProvider {
         response: &[(String, String)],
     ) -> Result<PersonTokens, OidcError> {
         if !request.is_answered_by(response) {
-            return Err(wrong_response("has the state of another login"));
+            return Err(wrong_response("has the state of another sign-in"));
         }
         // Also before an error is believed: it may come from another provider.
         match single(response, "iss")? {
@@ -106,5 +106,5 @@ fn single<'a>(response: &'a [(String, String)], name: &str) -> Result<Option<&'a
 }
 
 fn wrong_response(fault: &str) -> OidcError {
-    OidcError::Invalid(format!("the response to the login {fault}"))
+    OidcError::Invalid(format!("the response to the sign-in {fault}"))
 }

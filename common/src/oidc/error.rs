@@ -33,7 +33,7 @@ fn advice(error: &ProviderError) -> &'static str {
             "; check the client's secret, and that the provider allows it this flow"
         }
         "invalid_scope" | "invalid_resource" => "; check oidc.scope",
-        "invalid_grant" => "; the login has expired or was withdrawn",
+        "invalid_grant" => "; the session has expired or was revoked",
         _ => "",
     }
 }

@@ -185,7 +185,7 @@ impl SignOn {
                 && !(was_down && matches!(error, OidcError::Unavailable(_)))
             {
                 let user = state.tokens.as_ref().map_or("", |tokens| &tokens.name);
-                tracing::warn!(user, "cannot refresh a login: {error}");
+                tracing::warn!(user, "cannot refresh a session: {error}");
             }
             match refreshed {
                 Ok(()) => {}
@@ -205,11 +205,11 @@ impl SignOn {
         if let Some(file) = &self.file {
             let tokens = file.read(&self.provider.config)?;
             if state.tokens.as_ref().is_some_and(|before| before.subject != tokens.subject) {
-                return Err(logged_out("another user has logged in since this command began"));
+                return Err(logged_out("another user has signed in since this command began"));
             }
             state.tokens = Some(tokens);
         }
-        state.tokens.clone().ok_or_else(|| logged_out("you are not logged in"))
+        state.tokens.clone().ok_or_else(|| logged_out("you are not signed in"))
     }
 
     async fn refresh(&self) -> Result<(), OidcError> {

@@ -71,7 +71,7 @@ impl TokenFile {
     pub(super) fn read(&self, config: &OidcConfig) -> Result<PersonTokens, OidcError> {
         let logged_out = |reason: &str| OidcError::LoggedOut(reason.to_owned());
         let bytes = fs::read(&self.0).map_err(|error| match error.kind() {
-            ErrorKind::NotFound => logged_out("you are not logged in"),
+            ErrorKind::NotFound => logged_out("you are not signed in"),
             _ => self.failure("read", &error),
         })?;
         // Not the parser's message, which may quote a token.
@@ -80,7 +80,7 @@ impl TokenFile {
             logged_out(&format!("{} is damaged, or of a later version", self.0.display()))
         })?;
         if stored.issuer != config.issuer || stored.client_id != config.client_id {
-            return Err(logged_out("your login is for another oidc.issuer or oidc.client.id"));
+            return Err(logged_out("you signed in with another oidc.issuer or oidc.client.id"));
         }
         Ok(PersonTokens {
             subject: stored.subject,

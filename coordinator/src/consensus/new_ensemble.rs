@@ -35,7 +35,7 @@ pub enum NewEnsembleError {
     Randomness(#[from] getrandom::Error),
     #[error("{0} holds no member's data")]
     Empty(PathBuf),
-    #[error("{0} holds a member's data: move that away, or name another folder")]
+    #[error("{0} holds a member's data: move that away, or name another directory")]
     Used(PathBuf),
     #[error("the backup {path} cannot be used: {reason}. Nothing was restored")]
     Damaged {

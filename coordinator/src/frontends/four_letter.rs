@@ -120,7 +120,9 @@ impl FourLetterWords {
             return Ok(format!("{word} is not executed because it is not in the whitelist.\n"));
         }
         if arrival.must_log_in && word != "ruok" {
-            return Ok(format!("{word} is not executed because this member requires a login.\n"));
+            return Ok(format!(
+                "{word} is not executed because this member requires authentication.\n"
+            ));
         }
         match word.as_str() {
             "dirs" | "conf" => {

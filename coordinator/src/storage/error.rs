@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 
 /// The advice for a member whose files cannot be trusted.
 const ADVICE: &str = "Nothing was changed. Do not delete single files. If the ensemble has other \
-    members, empty this member's folder and start it, so that it fetches the state from them; if \
-    not, restore the folder from a backup";
+    members, empty this member's directory and start it, so that it fetches the state from them; \
+    if not, restore the directory from a backup";
 
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {

@@ -97,7 +97,7 @@ impl Files {
         if let Some(parent) = folder.parent().filter(|parent| !parent.as_os_str().is_empty()) {
             self.create_folder(parent)?;
         }
-        self.system.create_folder(folder).map_err(StorageError::io("create folder", folder))?;
+        self.system.create_folder(folder).map_err(StorageError::io("create directory", folder))?;
         match folder.parent() {
             Some(parent) if !parent.as_os_str().is_empty() => self.sync_folder(parent),
             _ => self.sync_folder(Path::new(".")),
@@ -171,7 +171,7 @@ impl Files {
             self.ask(FileOperation::SyncFolder, folder)?;
             self.system.sync_folder(folder)
         };
-        sync().map_err(StorageError::io("flush folder", folder))
+        sync().map_err(StorageError::io("fsync directory", folder))
     }
 
     /// Reads a small file; `None` if it does not exist.

@@ -225,7 +225,7 @@ const WITHOUT_EFFECT: [Group; 15] = [
         ],
     },
     Group {
-        reason: "clients log in by digest, certificate, or as the JAAS section Server says",
+        reason: "clients authenticate by digest, certificate, or as the JAAS section Server says",
         names: &[
             "DigestAuthenticationProvider.enabled",
             "EnsembleAuthenticationProvider.*",

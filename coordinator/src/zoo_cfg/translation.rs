@@ -96,8 +96,8 @@ impl Translation {
         let misleading = "requireClientAuthScheme";
         if self.given.get(misleading).is_some() {
             let reason = format!(
-                "{misleading} is not a key of ZooKeeper's, and requires no login there either; \
-                 replace it with sessionRequireClientSASLAuth=true, which does"
+                "{misleading} is not a key of ZooKeeper's, and does not require authentication \
+                 there either; replace it with sessionRequireClientSASLAuth=true, which does"
             );
             self.malformed(misleading, reason);
         }
@@ -239,7 +239,7 @@ impl Translation {
         if !self.mistakes.or(creates, true) {
             for (key, folder) in [("dataDir", &data_dir), ("dataLogDir", &logs)] {
                 if !folder.is_dir() && self.given.get(key).is_some() {
-                    let reason = format!("{key}: {} is no folder, and", folder.display());
+                    let reason = format!("{key}: {} is not a directory, and", folder.display());
                     self.malformed(key, format!("{reason} datadir.autocreate=false"));
                 }
             }

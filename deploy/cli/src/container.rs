@@ -72,7 +72,8 @@ fn exec(first: &OsString, rest: &[OsString]) -> anyhow::Result<()> {
         true => Command::new(std::env::current_exe()?).arg0("ottla").arg(first).args(rest).exec(),
         false => Command::new(first).args(rest).exec(),
     };
-    Err(error).with_context(|| format!("cannot run {word} as a command of ottla or as a program"))
+    Err(error)
+        .with_context(|| format!("cannot run {word} as a command of ottla or as an executable"))
 }
 
 /// The settings of our own variables with this prefix.

@@ -1,4 +1,4 @@
-# One broker with its own coordinator and the schema registry, without logins, for development:
+# One broker with its own coordinator and the schema registry, without authentication, for development:
 #   docker compose up -d
 #   ottla topics create greetings
 # The host connects to localhost:9092 and http://localhost:8081, other services of this project to ottla:19092 and

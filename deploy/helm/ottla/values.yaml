@@ -1,4 +1,4 @@
-# TLS, logins and ACLs are always on. Their secrets come from deploy/kubernetes/make-secrets; see docs/operate/kubernetes.md.
+# TLS, authentication and ACLs are always on. Their secrets come from deploy/kubernetes/make-secrets; see docs/operate/kubernetes.md.
 
 # Required: the image that you have built from deploy/container/Containerfile, with its registry and tag.
 image: ""
@@ -70,7 +70,7 @@ external:
   trafficPolicy: Cluster
   annotations: {}
 
-# The web console, over HTTPS. People log in with their user of the cluster.
+# The web console, over HTTPS. People sign in with their cluster credentials.
 console:
   enabled: true
   allowChanges: false

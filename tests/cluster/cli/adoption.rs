@@ -342,7 +342,7 @@ async fn a_broker_that_would_not_start_is_found_before_kafka_is_locked_out() {
     let mut command = Command::new(ottla_binary().unwrap());
     command.env("OTTLA_BROKER_LOG_DIRS", "elsewhere");
     let refusal = site.run(command, "adopt check --config 3.properties", "").await.unwrap_err();
-    assert!(refusal.contains("not Kafka's folders"), "{refusal}");
+    assert!(refusal.contains("not Kafka's directories"), "{refusal}");
     site.stop().await;
 }
 

@@ -291,7 +291,7 @@ fn cve_2026_33558_the_most_detailed_log_holds_no_secret() {
 
     let read = |path: PathBuf| std::fs::read_to_string(path).unwrap();
     let (log, generated) = (read(log), read(data.join("secure/secrets.properties")));
-    assert!(log.contains("logged in") && log.contains("wrong password"), "{log}");
+    assert!(log.contains("client authenticated") && log.contains("wrong password"), "{log}");
     let mut secrets = vec!["right-password", "wrong-password"];
     secrets.extend(generated.lines().map(|line| line.split_once('=').unwrap().1));
     for (text, key) in [(&token, "password="), (&stored, "stored_key="), (&stored, "server_key=")] {

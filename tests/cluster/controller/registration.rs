@@ -80,7 +80,7 @@ async fn a_copy_of_a_running_brokers_folder_is_refused_with_the_address_of_that_
     let error = starting.await.expect("it gives up").err().expect("it is refused");
     assert!(matches!(error, Error::IdInUse(_)), "{error}");
     let address = brokers.broker(1).addresses.values().next().unwrap();
-    let named = format!("broker id 1 is registered by the process at {address} since 20");
+    let named = format!("broker ID 1 is registered by the process at {address} since 20");
     assert!(error.to_string().contains(&named), "{error}");
     let after = image.load();
     assert_eq!(after.brokers[&ONE], before.brokers[&ONE], "the registration is unchanged");
@@ -213,7 +213,7 @@ async fn a_broker_that_waits_for_its_id_logs_which_broker_has_it() {
         BrokerRegistration { endpoints: vec![endpoint], ..BrokerRegistration::default() };
     let path = BrokerRegistration::path(ONE);
     other.create(&path, registration.encode(), CreateMode::Ephemeral).await.unwrap();
-    let waiting = tokio::task::spawn_blocking(move || first_log_line(&coordinator, "broker id 1"));
+    let waiting = tokio::task::spawn_blocking(move || first_log_line(&coordinator, "broker ID 1"));
     let line = waiting.await.unwrap();
     assert!(line.contains("WARN") && line.contains("b7.example:9092"), "{line}");
     brokers.stop().await;

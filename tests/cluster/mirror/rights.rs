@@ -82,7 +82,7 @@ async fn a_link_logs_in_keeps_its_password_and_copies_the_changes_of_rights() {
     mirror.until_copied(&source, TOPIC).await;
     let change = LinkChange { bootstrap: Some(mirror.settings().bootstrap), ..Default::default() };
     let refused = mirror.refusal(MirrorRequest::Alter { name: LINK.to_owned(), change }).await.1;
-    assert!(refused.contains("login is not sent to a new address"), "{refused}");
+    assert!(refused.contains("credentials are not sent to a new address"), "{refused}");
     let bob = Admin::new(connect(&mirror.brokers, login("bob")).await);
     let denied = [bob.change_mirror(&pause()).await.err(), bob.list_mirrors().await.err()];
     assert_eq!(denied.map(|it| it?.code()), [Some(ErrorCode::ClusterAuthorizationFailed); 2]);

@@ -104,7 +104,8 @@ async fn refusals_are_named_to_those_who_may_see_them() {
 
     let address = rig.brokers.bootstrap();
     Connection::connect(&address, &login("mallory", "guess")).await.unwrap_err();
-    rig.named(client("mallory"), Cause::Refused, "(User:mallory, 127.0.0.1) cannot log in").await;
+    rig.named(client("mallory"), Cause::Refused, "(User:mallory, 127.0.0.1) cannot authenticate")
+        .await;
     let bob = Admin::new(connect(&rig.brokers, login("bob", "bob")).await);
     bob.cluster().topic(TOPIC).await.unwrap_err();
     let answer = rig.named(client("bob"), Cause::Refused, "denied Describe on topic orders").await;

@@ -136,7 +136,7 @@ def word(name):
         answer = read(connection)
         if (name, answer) == ("ruok", b"imok"):
             return "imok"
-        reasons = ("it is not in the whitelist", "this member requires a login")
+        reasons = ("it is not in the whitelist", "this member requires authentication")
         if answer in [f"{name} is not executed because {reason}.\n".encode() for reason in reasons]:
             return "not executed"
         return refusal(answer)

@@ -161,7 +161,7 @@ async fn a_broker_starts_in_an_outage_and_asks_clients_to_try_again() {
     let url = format!("http://{address}/keys");
     let brokers = start_with(&url, &[("http.listen", "127.0.0.1:0")]).await.unwrap();
     let problems = brokers.broker(1).parts().problems.clone();
-    assert!(problems.sentences().concat().contains("no token can log in"));
+    assert!(problems.sentences().concat().contains("no token is accepted"));
     let ready = format!("http://{}/ready", brokers.broker(1).http_address.unwrap());
     let http = HttpClient::new(ConnectorOptions::default(), 1 << 20);
     let is_ready =

@@ -89,7 +89,7 @@ async fn an_id_must_be_registered_under_the_topics_subject_through_whichever_bro
 
     let errors = refused(&brokers, "t", &[fine[0], value(&[0, 0, 0, 0, 2, 2]), value(b"{}")]).await;
     assert_eq!(errors[0], "1 value: the schema 2 is not registered under the subject t-value");
-    assert!(errors[1].starts_with("2 value: no schema id"), "{errors:?}");
+    assert!(errors[1].starts_with("2 value: no schema ID"), "{errors:?}");
     let partition = brokers.broker(1).parts().replicas.partition("t", 0).unwrap();
     assert_eq!(partition.log().log_end_offset(), 4, "nothing of a refused batch is written");
 

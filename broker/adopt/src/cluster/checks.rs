@@ -111,7 +111,7 @@ impl Cluster {
         findings.warning_of(
             "Kafka's authorizer ignores these ACLs of groups and roles",
             &self.acls_of_memberships(),
-            "There, such an Allow gives no right, and such a Deny forbids nothing. Give their \
+            "There, such an Allow grants nothing, and such a Deny forbids nothing. Give their \
              users ACLs of their own before clients reach Kafka",
         );
         self.replace_holds(findings);
@@ -197,7 +197,7 @@ impl Cluster {
         {
             if level < since {
                 let what = format!("Kafka's metadata.version {level} cannot hold these {what}");
-                let advice = "Give their clients another login, then delete them";
+                let advice = "Give their clients other credentials, then delete them";
                 findings.problem_of(&what, &names, advice);
             }
         }

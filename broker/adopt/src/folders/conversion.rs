@@ -19,7 +19,7 @@ const SEGMENT_BYTES_MAX: u64 = i32::MAX as u64;
 /// and Ottla rebuild them.
 pub(crate) fn convert(path: &Path) -> anyhow::Result<()> {
     let aside = path.with_extension("log.tmp");
-    let folder = path.parent().context("a segment has no folder")?;
+    let folder = path.parent().context("a segment has no directory")?;
     let replace = || {
         write_converted(&SegmentFile::open(path)?, &aside)?;
         remove(&path.with_extension("index"))?;

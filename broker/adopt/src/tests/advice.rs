@@ -122,7 +122,7 @@ fn users_that_an_old_kraft_cannot_hold_get_another_login_first() {
     let user = "/config/users/alice";
     let quota = ("producer_byte_rate", "1");
     let with_password = configured(user, &[("SCRAM-SHA-256", super::CREDENTIAL), quota]);
-    assert!(problems(&with_password, 7).contains("another login, then delete them"));
+    assert!(problems(&with_password, 7).contains("other credentials, then delete them"));
     assert_eq!(problems(&with_password, 11), "");
     assert_eq!(problems(&configured(user, &[quota]), 7), "");
 }

@@ -77,7 +77,7 @@ impl FolderStore {
         Box::pin(async move {
             activity.unless_stalled(SILENCE_MAX, call).await.unwrap_or_else(|| {
                 let seconds = SILENCE_MAX.as_secs();
-                Err(BucketError::Transient(format!("the folder did not answer in {seconds} s")))
+                Err(BucketError::Transient(format!("the directory did not answer in {seconds} s")))
             })
         })
     }
@@ -92,7 +92,7 @@ impl ObjectStore for FolderStore {
                     return Ok(());
                 }
             }
-            Err(io::Error::other("its folder keeps disappearing"))
+            Err(io::Error::other("its directory keeps disappearing"))
         })
     }
 
@@ -135,10 +135,10 @@ fn unavailable(path: &Path, cause: impl Display) -> BucketError {
 /// Nothing may be written to an empty mount point, or be found missing from it.
 fn check_mounted(root: &Path, key: &str) -> Result<(), BucketError> {
     if !root.is_dir() {
-        return Err(unavailable(root, "no such folder (create or mount it)"));
+        return Err(unavailable(root, "no such directory (create or mount it)"));
     }
     if !key.starts_with(OWNERS) && !root.join(OWNERS).is_dir() {
-        return Err(unavailable(root, "the folder holds no bucket (is it mounted?)"));
+        return Err(unavailable(root, "the directory holds no bucket (is it mounted?)"));
     }
     Ok(())
 }
@@ -262,7 +262,7 @@ mod tests {
                 fs::rename(root, away)?;
                 call(root, path, steps)
             });
-            let expected = unavailable(&root, "no such folder (create or mount it)");
+            let expected = unavailable(&root, "no such directory (create or mount it)");
             assert_eq!(interrupted.await, Err(expected));
             assert!(!root.exists());
         }

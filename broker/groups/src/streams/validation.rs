@@ -110,7 +110,7 @@ fn validate_join(request: &StreamsGroupHeartbeatRequest) -> Result<(), GroupErro
     for part in &topology.subtopologies {
         validate_subtopology(part)?;
         if !ids.insert(&part.subtopology_id) {
-            return invalid_topology("Two subtopologies have the same id.".to_owned());
+            return invalid_topology("Two subtopologies have the same ID.".to_owned());
         }
     }
     // Whether the counts can be computed does not depend on those of the source topics.

@@ -108,7 +108,7 @@ fn evolve(
 
     session.check_writable(subject)?;
     if chosen.id.is_some() {
-        let text = format!("Subject '{subject}' is not in import mode, so it takes no id.");
+        let text = format!("Subject '{subject}' is not in import mode, so it takes no ID.");
         return Err(ApiError::not_permitted(text));
     }
     let schema = schema?;
@@ -168,7 +168,7 @@ fn next_version(session: &Session<'_>, subject: &str) -> Result<i32, ApiError> {
 fn id_for(session: &Session<'_>, context: &str, definition: &Definition) -> Result<i32, ApiError> {
     let last = session.registry.last_ids().get(context).copied().unwrap_or(0).max(0);
     let id = session.registry.id_of(context, definition).or(last.checked_add(1));
-    id.ok_or_else(|| ApiError::not_permitted(format!("The context '{context}' has no ids left.")))
+    id.ok_or_else(|| ApiError::not_permitted(format!("The context '{context}' has no IDs left.")))
 }
 
 /// Removes the soft-deleted versions that a new one with the same id replaces.
@@ -203,7 +203,7 @@ fn import(
     let is_descriptor = as_given.format == Format::Protobuf && !as_given.text.contains([';', '{']);
     let mut definition = if is_descriptor { definition } else { as_given };
     let id = chosen.id.ok_or_else(|| {
-        ApiError::not_permitted(format!("Subject '{subject}' is in import mode: name an id."))
+        ApiError::not_permitted(format!("Subject '{subject}' is in import mode: name an ID."))
     })?;
     if let Some(usage) = session.registry.usage(names::context_of(subject), id) {
         let known = &usage.schema.definition;
@@ -214,12 +214,12 @@ fn import(
             definition.text.clone_from(&known.text);
         }
         if *known != definition {
-            return Err(ApiError::not_permitted(format!("The id {id} has another schema.")));
+            return Err(ApiError::not_permitted(format!("The ID {id} has another schema.")));
         }
     }
     let number = chosen.version.map_or_else(|| next_version(session, subject), Ok)?;
     if let Some(other) = session.registry.version(subject, number).filter(|it| it.id != id) {
-        let text = format!("Version {number} of '{subject}' has the id {}.", other.id);
+        let text = format!("Version {number} of '{subject}' has the ID {}.", other.id);
         return Err(ApiError::not_permitted(text));
     }
     add(session, subject, definition, id, number)

@@ -82,13 +82,13 @@ impl Context {
         }
         let invalid = |message| Refusal::new(ErrorCode::InvalidRequest, message);
         let group_id = group_id.filter(|id| !id.is_empty());
-        let group_id = group_id.ok_or(invalid("The group id must not be empty."))?;
+        let group_id = group_id.ok_or(invalid("The group ID must not be empty."))?;
         if !self.is_authorized(Operation::Read, Resource::Group(group_id)) {
             return Err(denied(Resource::Group(group_id)));
         }
         let lengths = 1..=MEMBER_ID_LENGTH_MAX;
         let member_id = member_id.filter(|id| lengths.contains(&id.encode_utf16().count()));
-        let member_id = member_id.ok_or(invalid("The member id must have 1 to 36 characters."))?;
+        let member_id = member_id.ok_or(invalid("The member ID must have 1 to 36 characters."))?;
         Ok(Member { group_id: group_id.into(), member_id: member_id.into() })
     }
 

@@ -38,7 +38,8 @@ pub(super) fn mismatches(link: &Link, image: &MetadataImage, report: &LinkReport
         all.extend(stored(image, &link.name, value));
         if !(pass.is_complete && is_recent(pass.started_at)) {
             all.push(
-                Aspect::Link.pending("topics, configs and rights have not been compared lately"),
+                Aspect::Link
+                    .pending("topics, configs and permissions have not been compared lately"),
             );
         }
     }

@@ -35,7 +35,8 @@ fn busy() -> AdminError {
 }
 
 fn unusable(problem: impl std::fmt::Display) -> AdminError {
-    let text = format!("The mirror would not work: {problem}. Check the address and the login.");
+    let text =
+        format!("The mirror would not work: {problem}. Check the address and the credentials.");
     AdminError::new(ErrorCode::InvalidConfig, text)
 }
 
@@ -195,7 +196,7 @@ impl Mirrors {
     ) -> Result<Vec<Arc<str>>, AdminError> {
         let Some(theirs) = theirs else {
             return Err(not_now(
-                "Only a link between two Ottla clusters can be reversed, with a login that may \
+                "Only a link between two Ottla clusters can be reversed, with credentials that may \
                  describe the other cluster.",
             ));
         };
@@ -261,7 +262,8 @@ impl Mirrors {
             && properties.0.keys().any(|key| key.starts_with("sasl."))
         {
             return Err(invalid(
-                "The stored login is not sent to a new address. Give the login with the address.",
+                "The stored credentials are not sent to a new address. Specify them again with the \
+                 address.",
             ));
         }
         change.apply(&mut link.settings);

@@ -81,7 +81,9 @@ impl Mirrors {
             );
         } else {
             if !reports.iter().any(|report| report.is_controller) {
-                all.push(Aspect::Link.pending("no controller compares topics, configs and rights"));
+                all.push(
+                    Aspect::Link.pending("no controller compares topics, configs and permissions"),
+                );
             }
             let count = self.local.groups.partition_count().unwrap_or(1);
             let is_covered = |shard| reports.iter().any(|report| report.shards.contains(&shard));

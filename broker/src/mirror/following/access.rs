@@ -47,7 +47,7 @@ pub(super) async fn follow(
         (link.local.owners(&link.name).await, link.local.client.get(&path).await)
     else {
         return vec![
-            Aspect::Link.pending("cannot read from the coordinators which rights were copied"),
+            Aspect::Link.pending("cannot read from the coordinators which permissions were copied"),
         ];
     };
     // Without the record everything is copied again, and nothing is removed.

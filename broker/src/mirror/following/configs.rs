@@ -98,7 +98,7 @@ async fn read(
                 topics.push((name.into(), with_absent_as_off(configs.collect())));
             }
             Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => {
-                let text = format!("{failed}; the mirror's login needs DescribeConfigs on it");
+                let text = format!("{failed}; the mirror's user needs DescribeConfigs on it");
                 problems.push(Aspect::Configs.unknown(text).of(&name));
             }
             Err(error) => {

@@ -84,7 +84,7 @@ pub(super) async fn late_writes(
             for (ConfigResource { name, .. }, answer) in answers {
                 if answer.is_err_and(|it| it.code() == Some(ErrorCode::TopicAuthorizationFailed)) {
                     let text = format!(
-                        "the source hides topic {name} from the mirror's login, so writes to it \
+                        "the source hides topic {name} from the mirror's user, so writes to it \
                          there go unnoticed"
                     );
                     found.push(Aspect::Records.unknown(text).of(&name));

@@ -46,8 +46,8 @@ pub(super) async fn follow(
             copied.push(Arc::clone(name));
         } else {
             let text = format!(
-                "topic {name} is deleted at the source, or hidden from the mirror's login; its \
-                 copy is kept"
+                "topic {name} is deleted at the source, or hidden from the mirror's user; its copy \
+                 is kept"
             );
             problems.push(Aspect::Topics.unknown(text).of(name));
         }

@@ -53,7 +53,7 @@ impl SourceGroup {
             Some(ErrorCode::GroupIdNotFound) => {}
             Some(ErrorCode::GroupAuthorizationFailed) => {
                 let text = format!(
-                    "the source refuses the offsets of group {name:?}: give the mirror's login \
+                    "the source refuses the offsets of group {name:?}: give the mirror's user \
                      Describe on the group, or exclude it from the mirror"
                 );
                 self.unread = Some(Aspect::Groups.unknown(text).of(name));

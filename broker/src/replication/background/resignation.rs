@@ -438,7 +438,7 @@ impl Resignation {
                         partition = %name, first = range.first, last = range.next - 1,
                         "records are missing and no other replica in sync has them: everything \
                          else is served. To get them back, stop this broker and put a whole copy \
-                         of the partition's folder in its place"
+                         of the partition's directory in its place"
                     );
                 }
                 continue;

@@ -67,7 +67,9 @@ impl HttpLogins {
                 let login = listener.verify_token(token.expose(), wall_time_ms());
                 ("Bearer", login.map(|login| (login.principal, login.groups)))
             }
-            None => return Err(unauthorized("Log in with a user and a password, or a token.")),
+            None => {
+                return Err(unauthorized("Authenticate with a user and a password, or a token."));
+            }
         };
         let failure = match result {
             Ok(found) => return Ok(found),
@@ -91,8 +93,8 @@ impl HttpLogins {
     ) -> Result<Principal, ApiError> {
         if !request.is_admitted {
             self.guard.log_refusal(request.peer);
-            let text = "The registry has no login, so it serves only its own machine. Set up \
-                        logins, or add REGISTRY to insecure.listeners.";
+            let text = "The registry has no authentication, so it serves only its own machine. Set \
+                        up authentication, or add REGISTRY to insecure.listeners.";
             return Err(ApiError::new(40301, text));
         }
         let tls = parts.config.tls.get(&parts.config.registry.secured_as);

@@ -85,7 +85,8 @@ fn a_stranger_may_ask_for_versions_once_and_cannot_stay() {
     let authenticator = authenticator("0");
     let listener = authenticator.listener("SASL_PLAINTEXT").unwrap();
     assert_eq!(session.review(listener, &image, at(29_999)), None);
-    assert_eq!(session.review(listener, &image, at(30_000)).unwrap(), "no login within 30 s");
+    let reason = session.review(listener, &image, at(30_000)).unwrap();
+    assert_eq!(reason, "not authenticated within 30 s");
 }
 
 #[test]

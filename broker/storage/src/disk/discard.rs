@@ -188,7 +188,7 @@ impl<'a> Discard<'a> {
                 // The file may have left its log already, so a shortage must not fail the discard.
                 match synced.and_then(|()| trash.sync_entries()) {
                     Err(error) if is_too_many_open(&error) => {
-                        warn!(%error, "cannot sync the trash")
+                        warn!(%error, "cannot fsync the trash")
                     }
                     synced => synced?,
                 }

@@ -45,7 +45,7 @@ pub(crate) fn unique_folder(
     let room = NAME_BYTES_MAX - suffix.len() - ID_BYTES - 1;
     let partition = partition.get(..room).unwrap_or(partition);
     let random = Uuid::random().map_err(|error| std::io::Error::other(error.to_string()));
-    let id = random.map_err(StorageError::io("name a folder in", dir))?;
+    let id = random.map_err(StorageError::io("name a directory in", dir))?;
     let id: String = id.0.iter().map(|byte| format!("{byte:02x}")).collect();
     Ok(dir.join(format!("{partition}.{id}{suffix}")))
 }

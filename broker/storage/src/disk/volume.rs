@@ -60,7 +60,7 @@ impl Volume {
             && !self.is_partial.swap(true, Ordering::AcqRel)
         {
             let folder = folder.display();
-            info!(%folder, "a log is on another disk: syncing each log by itself");
+            info!(%folder, "a log is on another disk: fsyncing each log separately");
         }
     }
 
@@ -83,7 +83,7 @@ impl Volume {
             return Err(io::Error::other("something on this volume could not be written before"));
         }
         if self.is_partial.load(Ordering::Acquire) {
-            return Err(io::Error::other("the folder of a log is on another disk"));
+            return Err(io::Error::other("the directory of a log is on another disk"));
         }
         let synced = self.file_system.sync_volume(&self.folder, &self.path);
         self.has_failed.store(synced.is_err(), Ordering::Release);

@@ -244,19 +244,19 @@ pub(crate) fn read_topic_id(
         if value("version") != Some("0") {
             return Err("its version is not 0".to_owned());
         }
-        let id = value("topic_id").ok_or("it names no topic id")?;
-        let id: TopicId = id.parse().map_err(|_| format!("{id:?} is no topic id"))?;
+        let id = value("topic_id").ok_or("it names no topic ID")?;
+        let id: TopicId = id.parse().map_err(|_| format!("{id:?} is not a topic ID"))?;
         if value(TOPIC_ID_CHECKSUM_KEY).is_some_and(|stored| stored != checksum_of(&id.0)) {
             return Err("its checksum is wrong".to_owned());
         }
-        if id.is_zero() { Err("its topic id is zero".to_owned()) } else { Ok(id) }
+        if id.is_zero() { Err("its topic ID is zero".to_owned()) } else { Ok(id) }
     })?;
     match owner.filter(|owner| *owner != name.to_string()) {
         None => Ok(topic_id),
         Some(owner) => Err(StorageError::WrongDirectory {
             path: folder.to_owned(),
             what: format!(
-                "this is the folder of {owner}, as its {PARTITION_METADATA_FILE} says. Give it \
+                "this is the directory of {owner}, as its {PARTITION_METADATA_FILE} says. Give it \
                  that name again, or move it away"
             ),
         }),

@@ -131,7 +131,7 @@ fn prepare_client_batch(
         return Err(invalid(format!("producer {} has a negative epoch", header.producer_id)));
     }
     if header.is_transactional() && !header.has_producer_id() {
-        return Err(invalid("a transactional batch has no producer id"));
+        return Err(invalid("a transactional batch has no producer ID"));
     }
     let limits = RecordLimits {
         decompressed_record_bytes_max: config.max_decompressed_message_bytes as usize,

@@ -144,7 +144,7 @@ fn list_folders(file_system: &FileSystem, loaded: &mut LoadedDir) -> Result<Fold
             folders.logs.push(topic_partition);
         } else if name != "lost+found" && name != "coordinator" {
             // `coordinator` belongs to a container's built-in coordinator, which shares the volume.
-            warn!(folder = %path.display(), "ignoring a folder that is not that of a log");
+            warn!(folder = %path.display(), "ignoring a directory that does not belong to a log");
         }
     }
     Ok(folders)
@@ -263,7 +263,7 @@ fn lost_logs(
         }
         let folder = dir.path().join(name);
         let (folder, end_offset) = (folder.display(), recovery_point);
-        error!(%folder, end_offset, "the folder of a log is gone");
+        error!(%folder, end_offset, "the directory of a log is gone");
         lost.push(topic_partition.clone());
     }
     Ok(lost)
@@ -272,7 +272,7 @@ fn lost_logs(
 /// Syncs the volume if that was left for later; if it fails, each log by itself.
 fn end_syncing(dir: &LogDir, syncing: Syncing, opened: &mut [OpenedLog]) {
     let Err(error) = dir.end_syncing(syncing) else { return };
-    warn!(directory = %dir.path().display(), %error, "syncing each log by itself");
+    warn!(directory = %dir.path().display(), %error, "fsyncing each log separately");
     for OpenedLog { log, .. } in opened {
         if let Ok(recovered) = log
             && let Err(error) = recovered.sync().sync_recovered()

@@ -154,7 +154,7 @@ impl LogManager {
         let is_renamed = match self.discard_in(old.dir(), &[&old], &reason) {
             Ok(()) => true,
             Err(error) => {
-                warn!(log = %topic_partition, %error, "cannot rename the folder of the old log");
+                warn!(log = %topic_partition, %error, "cannot rename the directory of the old log");
                 false
             }
         };

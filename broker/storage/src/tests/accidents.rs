@@ -251,7 +251,7 @@ fn swapped_folders_are_not_served_and_stay_as_they_are() {
         let manager = open(dir.path());
         let problems = manager.problems();
         assert!(manager.logs().is_empty(), "clean: {is_clean}");
-        assert!(problems[0].contains("this is the folder of t-1"), "{problems:?}");
+        assert!(problems[0].contains("this is the directory of t-1"), "{problems:?}");
         manager.close(6);
         drop(manager);
         swap();

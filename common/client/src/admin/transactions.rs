@@ -137,7 +137,7 @@ impl Admin {
             transactional_ids: vec![transactional_id.into()],
             ..DescribeTransactionsRequest::default()
         };
-        let subject = format!("transactional id {transactional_id}");
+        let subject = format!("transactional ID {transactional_id}");
         self.cluster
             .retry(|| async {
                 let kind = CoordinatorKind::Transaction;
@@ -297,7 +297,7 @@ impl Admin {
             transaction_timeout_ms: self.timeout_ms(),
             ..InitProducerIdRequest::default()
         };
-        let subject = format!("fencing transactional id {transactional_id}");
+        let subject = format!("fencing transactional ID {transactional_id}");
         self.cluster
             .retry(|| async {
                 let kind = CoordinatorKind::Transaction;

@@ -28,7 +28,7 @@ impl std::fmt::Display for CoordinatorKind {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
             Self::Group => "group",
-            Self::Transaction => "transactional id",
+            Self::Transaction => "transactional ID",
         })
     }
 }

@@ -24,7 +24,7 @@ impl Membership {
         if self.id.is_empty() {
             // From version 1 on, members choose their ids themselves.
             let id = Uuid::random().map_err(|_| ClientError::InvalidOption {
-                option: "member id:",
+                option: "member ID:",
                 reason: "cannot generate one without random numbers from the system",
             })?;
             self.id = id.to_string().as_str().into();

@@ -40,7 +40,7 @@ impl ShareMember {
         topics: Vec<String>,
     ) -> Result<Self, ClientError> {
         let id = Uuid::random().map_err(|_| ClientError::InvalidOption {
-            option: "member id:",
+            option: "member ID:",
             reason: "cannot generate one without random numbers from the system",
         })?;
         let (group, id) = (group.to_owned(), id.to_string());

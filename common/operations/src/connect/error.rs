@@ -19,7 +19,7 @@ pub enum ConnectError {
     #[error("{url} does not answer like a Connect worker")]
     NoWorker { url: String },
     #[error(
-        "the Connect worker at {url} asks for a login; set \
+        "the Connect worker at {url} requires authentication; set \
          connect.basic.auth.user.info=USER:PASSWORD in the client properties"
     )]
     LoginMissing { url: String },

@@ -71,8 +71,8 @@ pub fn next_step(link: &LinkStatus) -> NextStep {
             " --partitions",
         ),
         Phase::Empty => watch(
-            "Topics appear within seconds. If none does, check the patterns, and that the login \
-             may read the source's topics.",
+            "Topics appear within seconds. If none does, check the patterns, and that the mirror's \
+             user may read the source's topics.",
         ),
     }
 }

@@ -35,8 +35,9 @@ impl RegistryError {
 fn advice(status: u16) -> &'static str {
     match status {
         401 => {
-            " (log in to the registry with basic.auth.user.info=USER:PASSWORD in the properties, \
-             or with your login for the brokers by basic.auth.credentials.source=SASL_INHERIT)"
+            " (authenticate to the registry with basic.auth.user.info=USER:PASSWORD in the \
+             properties, or with your broker credentials by setting \
+             basic.auth.credentials.source=SASL_INHERIT)"
         }
         _ => "",
     }

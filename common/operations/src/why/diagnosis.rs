@@ -147,7 +147,7 @@ fn doubt(evidence: &Evidence) -> Option<Finding> {
             Subject::Topic(_) => "topics list",
             Subject::Client(_) | Subject::Cluster => "cluster status",
         };
-        let next_step = "Check the name, your rights, and that this is the right cluster.";
+        let next_step = "Check the name, your permissions, and that this is the right cluster.";
         return Some(because(obstacle).advise(next_step, command(list, &[])));
     }
     let mut brokers = evidence.brokers.iter();
@@ -276,13 +276,13 @@ fn blind_spots(evidence: &Evidence) -> Vec<String> {
     if !forgetful.is_empty() {
         spots.push(format!(
             "No history is kept by {} (Kafka, or an older Ottla): fetch positions, the reasons for \
-             which members left, throttling, refusals and sync times are unknown.",
+             which members left, throttling, refusals and fsync times are unknown.",
             words::brokers(&forgetful)
         ));
     }
     if is_restricted {
-        let text = "Disks, failed logins and other users' clients were not checked: that takes \
-                    Describe on the cluster.";
+        let text = "Disks, failed authentications and other users' clients were not checked: that \
+                    takes Describe on the cluster.";
         spots.push(text.to_owned());
     }
     spots.extend(evidence.blind_spots.iter().cloned());

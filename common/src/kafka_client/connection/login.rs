@@ -208,6 +208,6 @@ impl Inner {
     fn subject(&self, login: &SaslLogin) -> String {
         let SaslLogin { mechanism, user, .. } = login;
         let user = if user.is_empty() { String::new() } else { format!(" as {user:?}") };
-        format!("cannot log in to {}{user} with {}", self.shared.address, mechanism.name())
+        format!("cannot authenticate to {}{user} with {}", self.shared.address, mechanism.name())
     }
 }

@@ -150,8 +150,9 @@ pub struct ChunkReceived {
     "this member's log is known to be committed up to record {} (term {}), but member {other} has \
      a different record {at}. The other members were probably restored from older copies. This \
      member's data is unchanged. To keep it, stop the other members and run `ottla coordinator \
-     new-ensemble --dir <this member's data folder>`; changes that they acknowledged since then \
-     are lost. To discard it instead, empty this member's data folder and start the member again",
+     new-ensemble --dir <this member's data directory>`; changes that they acknowledged since then \
+     are lost. To discard it instead, empty this member's data directory and start the member \
+     again",
     .committed.index, .committed.term
 )]
 pub struct Fork {

@@ -132,7 +132,7 @@ impl Exposition {
 
 impl Collector for Exposition {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
-        let free = |bytes| ("disk_free_bytes", "Free space for the data folder", bytes as f64);
+        let free = |bytes| ("disk_free_bytes", "Free space for the data directory", bytes as f64);
         let expiry = self.certificate_expiry_s.map(|expiry_s| {
             let help = "When the first of the ports' certificates expires, as Unix time";
             ("tls_certificate_expiry_timestamp_seconds", help, expiry_s as f64)
@@ -145,7 +145,7 @@ impl Collector for Exposition {
             ("leader_changes", "How often this member learnt of a leader", self.leader_changes),
             ("handovers", "Kafka clients that a broker has taken", self.handovers),
             ("failed_handovers", "Kafka clients no broker took at once", self.failed_handovers),
-            ("failed_logins", "Failed logins of clients and members", self.failed_logins),
+            ("failed_logins", "Failed authentications of clients and members", self.failed_logins),
             ("dropped_audit_lines", "Lines missing from the audit log", self.dropped_audit_lines),
         ] {
             let mut counter = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;

@@ -21,8 +21,8 @@ use crate::limits::{HANDOVER_BROKERS_MAX, HANDOVER_HESITATION_MS, HANDOVER_TIMEO
 
 const FAILURES_LOGGED_EVERY: Duration = Duration::from_secs(10);
 
-const NOT_NAMED: &str = "it is on another machine and has no login, and the brokers have listeners \
-    with different security; list those for clients in kafka.listener.name";
+const NOT_NAMED: &str = "it is on another machine and has no authentication, and the brokers have \
+    listeners with different security; list those for clients in kafka.listener.name";
 
 /// The way from a member's client ports to the brokers.
 #[derive(Debug)]

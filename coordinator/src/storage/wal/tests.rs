@@ -206,7 +206,7 @@ fn a_flipped_bit_before_the_last_batch_is_refused_with_its_place() {
         };
         let place = format!("{} is corrupt at byte {}", path.display(), ends[record]);
         assert!(error.contains(&place), "byte {position}: {error}");
-        assert!(error.contains("restore the folder from a backup"), "{error}");
+        assert!(error.contains("restore the directory from a backup"), "{error}");
         let before = fs::read(&path).unwrap();
         assert!(open(&folder).is_err());
         assert_eq!(fs::read(&path).unwrap(), before, "a refusal changes nothing");

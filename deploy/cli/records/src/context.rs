@@ -34,7 +34,7 @@ pub struct GlobalArguments {
     // has, which is a number.
     #[arg(short, long, global = true, value_name = "ADDRESSES", value_parser = coordinator_list)]
     pub coordinators: Option<String>,
-    /// Client properties, Java's or librdkafka's: TLS, login, bootstrap.servers,
+    /// Client properties, Java's or librdkafka's: TLS, credentials, bootstrap.servers,
     /// coordinator.connect [default: $OTTLA_COMMAND_CONFIG, or the current profile]
     #[arg(long, global = true, value_name = "FILE")]
     pub command_config: Option<PathBuf>,
@@ -326,7 +326,7 @@ pub(crate) async fn connect_within(
         ),
         // A listener with SASL answers ApiVersions, and closes the connection at the next request.
         error @ ClientError::Disconnected { api: "Metadata", .. } if !has_login => anyhow::anyhow!(
-            "{error} (if the listener requires a login, --command-config names a file with \
+            "{error} (if the listener requires authentication, --command-config names a file with \
              security.protocol=SASL_SSL or SASL_PLAINTEXT, a user and a password; a coordinator \
              also closes the connection if no broker runs)"
         ),

@@ -172,7 +172,7 @@ fn advice(error: &anyhow::Error) -> Option<&'static str> {
             "tokens need delegation.token.secret.key in the brokers' config"
         }
         ErrorCode::DelegationTokenRequestNotAllowed => {
-            "log in with a password or a certificate, not with a token"
+            "authenticate with a password or a certificate, not with a token"
         }
         _ => return None,
     })

@@ -29,7 +29,7 @@ impl Profiles {
     pub fn of_user() -> anyhow::Result<Self> {
         let in_home = || Some(PathBuf::from(variable("HOME")?).join(".config"));
         let folder = variable("XDG_CONFIG_HOME").map(PathBuf::from).or_else(in_home);
-        let folder = folder.context("profiles need a folder: set HOME or XDG_CONFIG_HOME")?;
+        let folder = folder.context("profiles need a directory: set HOME or XDG_CONFIG_HOME")?;
         Ok(Self { folder: folder.join("ottla") })
     }
 

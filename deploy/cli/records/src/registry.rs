@@ -74,7 +74,9 @@ fn login(properties: &Properties) -> anyhow::Result<Login> {
     let source = get("basic.auth.credentials.source").unwrap_or_default();
     if source.trim().eq_ignore_ascii_case("SASL_INHERIT") {
         let sasl = properties.cluster_options(Default::default())?.client.security.sasl;
-        return sasl.map(Login::Sasl).context("SASL_INHERIT needs a SASL login for the brokers");
+        return sasl
+            .map(Login::Sasl)
+            .context("SASL_INHERIT needs SASL credentials for the brokers");
     }
     let basic = get("basic.auth.user.info").map(|user_info| Login::basic(&user_info));
     Ok(basic.or_else(|| get("bearer.auth.token").map(Login::Bearer)).unwrap_or_default())

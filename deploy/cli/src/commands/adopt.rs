@@ -32,14 +32,14 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const WAIT_PAUSE: Duration = Duration::from_millis(250);
 
 const NOT_CONFIRMED: &str = "not confirmed, so the brokers still delete nothing. Start all of \
-    them, and try again with a login that may read all topics. --force accepts the loss of what \
-    is missing";
+    them, and try again as a user that may read all topics. --force accepts the loss of what is \
+    missing";
 
 /// Flags of `ottla adopt`.
 #[derive(Args, Debug)]
 #[command(after_long_help = "\
 Start the coordinators. Stop Kafka's brokers, then its controllers. Run this once on each machine, \
-in any order, as the user that owns the folders. The last run imports the metadata. Then start \
+in any order, as the user that owns the directories. The last run imports the metadata. Then start \
 \"ottla broker\" with the same files. No record is copied. A run that was interrupted can be \
 repeated.
 
@@ -49,7 +49,7 @@ pub(crate) struct AdoptArguments {
     command: Option<AdoptCommand>,
     #[command(flatten)]
     source: SourceArguments,
-    /// Give the folders back to Kafka, with everything that was written since.
+    /// Give the directories back to Kafka, with everything that was written since.
     #[arg(long, conflicts_with_all = ["convert", "without", "unclean", "wait", "zookeeper"])]
     #[arg(conflicts_with = "zookeeper_kerberos")]
     back: bool,
@@ -86,7 +86,7 @@ struct SourceArguments {
         hide_env_values = true
     )]
     zookeeper_auth: Option<String>,
-    /// Log in to the ZooKeeper with the Kerberos ticket of kinit.
+    /// Authenticate to ZooKeeper with the Kerberos ticket from kinit.
     #[arg(long)]
     zookeeper_kerberos: bool,
 }
@@ -244,14 +244,14 @@ impl SourceArguments {
                     {
                         findings.warning(
                             "unlike Kafka, Ottla refuses a Kerberos principal that maps to a user \
-                             of SCRAM or PLAIN; list users who log in both ways in \
+                             of SCRAM or PLAIN; list users who authenticate both ways in \
                              sasl.kerberos.shared.users",
                         );
                     }
                     let mut problems = serve::start_problems(&config).await;
                     if config.log_dirs != node.log_dirs {
                         let dirs = &config.log_dirs;
-                        problems.push(format!("it would use {dirs:?}, not Kafka's folders"));
+                        problems.push(format!("it would use {dirs:?}, not Kafka's directories"));
                     }
                     problems
                 }

@@ -48,11 +48,11 @@ pub(crate) enum BucketCommand {
         #[arg(long, value_name = "ID", requires = "offline", allow_hyphen_values = true)]
         cluster_id: Option<String>,
     },
-    /// Bring a lost cluster back, into new coordinators. Start its brokers afterwards.
+    /// Disaster recovery: restore a lost cluster into new coordinators. Then start its brokers.
     Restore {
         #[command(flatten)]
         access: Access,
-        /// Show what would come back, and write nothing. The cluster may be running.
+        /// Show what would be restored, and write nothing. The cluster may be running.
         #[arg(long)]
         dry_run: bool,
         /// Restore what is left if parts of the backup are damaged, or their password is lost.
@@ -101,7 +101,7 @@ pub(crate) struct Access {
     /// A broker's configuration file, for its bucket and its coordinators.
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// The bucket: s3://BUCKET/PREFIX, or a folder (bucket.url).
+    /// The bucket: s3://BUCKET/PREFIX, or a directory (bucket.url).
     #[arg(long, value_name = "URL")]
     bucket: Option<String>,
     /// Set a broker's property, such as bucket.s3.endpoint; overrides the file.

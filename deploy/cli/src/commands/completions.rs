@@ -132,7 +132,7 @@ async fn refresh_elsewhere(sign_on: &SignOn, flags: &[String]) -> anyhow::Result
     while sign_on.needs_refresh() && helper.try_wait()?.is_none() {
         tokio::time::sleep(REFRESH_POLL).await;
     }
-    anyhow::ensure!(!sign_on.needs_refresh(), "the login cannot be refreshed");
+    anyhow::ensure!(!sign_on.needs_refresh(), "the session cannot be refreshed");
     Ok(())
 }
 

@@ -42,11 +42,11 @@ pub(crate) struct ConsoleArguments {
     /// Serve HTTPS, with the private key and the certificate chain in this PEM file.
     #[arg(long, value_name = "FILE")]
     tls_key_store: Option<PathBuf>,
-    /// Ask for no login: every visitor acts with the password, token or certificate in the client
-    /// properties.
+    /// Do not ask visitors to sign in: every visitor acts with the password, token or certificate
+    /// in the client properties.
     #[arg(long)]
     shared_login: bool,
-    /// Serve other machines although visitors do not log in.
+    /// Serve other machines even though visitors do not sign in.
     #[arg(long)]
     insecure: bool,
     #[command(flatten)]
@@ -100,11 +100,11 @@ pub(crate) async fn run(context: &Context, arguments: ConsoleArguments) -> anyho
     let listener = TcpListener::bind(listen)
         .with_context(|| format!("cannot listen on {listen} (--listen chooses another address)"))?;
     let is_local = listener.local_addr()?.ip().is_loopback();
-    refuse("--insecure", *insecure && options.requires_login, "visitors log in")?;
+    refuse("--insecure", *insecure && options.requires_login, "visitors sign in")?;
     if !is_local && !options.requires_login && !insecure {
         return Err(misuse(format!(
-            "on {listen} other machines could use the cluster without a login; use a cluster with \
-             passwords, or accept that with --insecure"
+            "on {listen} other machines could use the cluster without authentication; use a \
+             cluster with passwords, or accept that with --insecure"
         )));
     }
     if !is_local && options.requires_login && options.tls.is_none() {
@@ -150,11 +150,11 @@ fn options(
     refuse(
         "--shared-login",
         is_login_shared && !has_sasl && !has_certificate,
-        "there is no login",
+        "there are no credentials to share",
     )?;
     if (has_certificate || (has_sasl && has_tokens)) && !is_login_shared {
         return Err(misuse(
-            "people can log in to the console only with PLAIN, SCRAM or oidc.issuer; \
+            "people can sign in to the console only with PLAIN, SCRAM or oidc.issuer; \
              --shared-login lets every visitor act with the certificate, token or ticket of the \
              client properties",
         ));
@@ -204,7 +204,9 @@ fn registry_for(
     has_logins: bool,
 ) -> anyhow::Result<RegistryFor> {
     if has_logins && url.contains('@') {
-        return Err(misuse("visitors log in to the registry too: take the user out of its URL"));
+        return Err(misuse(
+            "visitors use their own credentials for the registry too: remove the user from its URL",
+        ));
     }
     let (shared, mut tls) = (registry::named(url, properties)?, registry::tls(properties)?);
     // A registry may know its clients by their certificates.

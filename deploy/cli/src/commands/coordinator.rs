@@ -26,7 +26,7 @@ use crate::keyboard::until_quit;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// What to try if no member serves a command.
-const ADVICE: &str = "check the address (--coordinators) and the login (--command-config); \
+const ADVICE: &str = "check the address (--coordinators) and the credentials (--command-config); \
     \"ottla dev\" starts a coordinator";
 
 #[derive(Debug, Subcommand)]

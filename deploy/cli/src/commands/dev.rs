@@ -17,8 +17,8 @@ use crate::output::{Output, misuse};
 /// Flags of `ottla dev`.
 #[derive(Args, Debug)]
 pub(crate) struct DevArguments {
-    /// The data folder [default: ottla-data; with --demo, ottla-data/demo if your own topics have
-    /// names of the shop's]
+    /// The data directory [default: ottla-data; with --demo, ottla-data/demo if your topics' names
+    /// clash with the demo's]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
     /// The port of the first broker; further brokers use the following ports. 0 chooses free ports.
@@ -28,7 +28,7 @@ pub(crate) struct DevArguments {
     /// free ports.
     #[arg(long, default_value_t = 2181)]
     coordinator_port: u16,
-    /// The number of coordinator members. An existing data folder keeps its number.
+    /// The number of coordinator members. An existing data directory keeps its number.
     // Text, not a number: clap stores this flag and the global one of the same name in one place.
     #[arg(long, default_value = "1", value_parser = member_count_text)]
     coordinators: String,
@@ -42,23 +42,24 @@ pub(crate) struct DevArguments {
     /// Serve no schema registry.
     #[arg(long, conflicts_with = "registry_port")]
     no_registry: bool,
-    /// The number of brokers. An existing data folder with more brokers starts all of them.
+    /// The number of brokers. An existing data directory with more brokers starts all of them.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=100))]
     brokers: u16,
     /// A property of all brokers, with Kafka's name; can be repeated.
     #[arg(long, value_name = "KEY=VALUE", value_parser = crate::key_values::without_unit)]
     config: Vec<String>,
-    /// Require TLS, logins and ACLs, as "ottla secure init" does. The data folder stays secure.
+    /// Require TLS, authentication and ACLs, as "ottla secure init" does. The data directory stays
+    /// secure.
     #[arg(long)]
     secure: bool,
     /// Run a small shop on the cluster: topics with schemas, producers, and groups, some of which
-    /// lag. Its data stays in the data folder.
+    /// lag. Its data stays in the data directory.
     #[arg(long, conflicts_with = "no_registry")]
     demo: bool,
-    /// Tier and back up to this folder, or to s3://BUCKET/PREFIX (bucket.url).
+    /// Tier and back up to this directory, or to s3://BUCKET/PREFIX (bucket.url).
     #[arg(long, value_name = "URL")]
     bucket: Option<String>,
-    /// Bring the bucket's cluster back into a new data folder.
+    /// Restore the cluster from the bucket into a new data directory.
     #[arg(long, requires = "bucket")]
     restore: bool,
     #[command(flatten)]
@@ -198,12 +199,12 @@ impl Ready {
             print(format!("             {metrics} (broker {id})"))?;
         }
         if let Some(url) = &self.console {
-            let login = if security.is_some() { " (log in as admin)" } else { "" };
+            let login = if security.is_some() { " (sign in as admin)" } else { "" };
             print(format!("console      {url}{login}"))?;
         }
         print(format!("data         {}", self.dir.display()))?;
         print(match security {
-            Some(_) => "security     TLS, SCRAM logins and ACLs".to_owned(),
+            Some(_) => "security     TLS, SCRAM authentication and ACLs".to_owned(),
             None => "security     none, for this machine only (--secure turns it on)".to_owned(),
         })?;
         print(format!("ready in {} ms, stop it with Ctrl-C\n", self.startup_ms))?;

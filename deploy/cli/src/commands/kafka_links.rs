@@ -46,16 +46,16 @@ pub(crate) const KAFKA_TOOLS: [&str; 30] = [
 /// Flags of `ottla kafka-links`.
 #[derive(Args, Debug)]
 pub(crate) struct KafkaLinksArguments {
-    /// The folder for the links; created if it does not exist.
+    /// The directory for the links; created if it does not exist.
     directory: PathBuf,
 }
 
 /// Creates the links, in place of older ones. Files that are not links stay, and are an error.
 pub(crate) fn run(output: Output, arguments: &KafkaLinksArguments) -> anyhow::Result<()> {
     let directory = &arguments.directory;
-    let program = std::env::current_exe().context("cannot find this program's file")?;
+    let program = std::env::current_exe().context("cannot find the path of this binary")?;
     std::fs::create_dir_all(directory)
-        .with_context(|| format!("cannot create the folder {}", directory.display()))?;
+        .with_context(|| format!("cannot create the directory {}", directory.display()))?;
     for name in KAFKA_TOOLS {
         let link = directory.join(format!("{name}.sh"));
         match std::fs::read_link(&link) {

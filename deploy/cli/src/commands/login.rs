@@ -40,24 +40,24 @@ pub(crate) async fn log_in(context: &Context) -> anyhow::Result<()> {
     let (name, subject) = (tokens.name.clone(), tokens.subject.clone());
     if !tokens.can_refresh() {
         eprintln!(
-            "Warning: the login ends with its first token, since the identity provider gave no \
-             refresh token; most give one with offline_access in oidc.scope"
+            "Warning: the session ends when its first token expires, since the identity provider \
+             gave no refresh token; most give one with offline_access in oidc.scope"
         );
     }
     sign_on.log_in(tokens).await?;
     let shown = printable(&name);
     let checked = context.cluster().await;
-    checked.with_context(|| format!("logged in as {shown}, but cannot use the cluster"))?;
+    checked.with_context(|| format!("signed in as {shown}, but cannot use the cluster"))?;
     match output.json {
         true => output.value(&json!({ "user": name, "subject": subject })),
-        false => output.line(format!("Logged in as {shown}")),
+        false => output.line(format!("Signed in as {shown}")),
     }
 }
 
 pub(crate) async fn log_out(context: &Context) -> anyhow::Result<()> {
     let sign_on = sign_on(context)?;
     let Some(tokens) = sign_on.log_out().await? else {
-        return context.output.done("Not logged in");
+        return context.output.done("Not signed in");
     };
     let revoked = announced(provider_name, Box::pin(sign_on.revoke(&tokens))).await;
     if !revoked.context("deleted the tokens here, but a copy of them would still work")? {

@@ -11,6 +11,7 @@ use crate::output::Output;
 #[derive(Args, Debug)]
 pub(crate) struct ManArguments {
     /// Where to write the pages, for example ~/.local/share/man/man1
+    #[arg(value_name = "DIR")]
     folder: PathBuf,
 }
 

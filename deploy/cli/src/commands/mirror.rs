@@ -31,7 +31,7 @@ pub(crate) enum MirrorCommand {
     Failover(cutover::FailoverArguments),
     /// List the mirrors.
     List,
-    /// Change the throttle, the patterns, the login or other settings.
+    /// Change the throttle, the patterns, the credentials or other settings.
     Alter(links::AlterMirrorArguments),
     /// Stop copying for now. Writes are still forwarded.
     Pause {

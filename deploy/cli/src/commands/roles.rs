@@ -14,7 +14,7 @@ use crate::context::Context;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum RolesCommand {
-    /// List roles and their members. "ottla acls list Role:NAME" shows a role's rights.
+    /// List roles and their members. "ottla acls list Role:NAME" shows a role's permissions.
     List,
     /// Create a role.
     Create {

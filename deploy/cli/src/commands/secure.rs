@@ -40,11 +40,11 @@ pub(crate) enum SecureCommand {
     Issue {
         #[command(flatten)]
         common: CommonFlags,
-        /// All names and IP addresses of one server; the first names its folder.
+        /// All names and IP addresses of one server; the first names its directory.
         #[arg(long, value_delimiter = ',', value_name = "HOST,…")]
         #[arg(required_unless_present = "client", conflicts_with = "client")]
         host: Vec<Host>,
-        /// A client that logs in with its certificate, as User:CN=NAME.
+        /// A client that authenticates with its certificate, as User:CN=NAME.
         #[arg(long, value_name = "NAME", value_parser = client_name)]
         client: Option<String>,
         /// Replace an existing certificate.
@@ -63,7 +63,7 @@ pub(crate) enum SecureCommand {
 
 #[derive(Args, Debug)]
 pub(crate) struct CommonFlags {
-    /// The folder of the authority and the config files.
+    /// The directory with the certificate authority and the config files.
     #[arg(long, value_name = "DIR")]
     dir: PathBuf,
     /// For how many days certificates are valid.

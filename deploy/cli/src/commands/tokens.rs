@@ -20,9 +20,9 @@ pub(crate) enum TokensCommand {
         #[arg(long, value_name = "USER", value_parser = Principal::parse_user)]
         owner: Vec<Principal>,
     },
-    /// Create a token, and print the client properties that log in with it.
+    /// Create a token, and print the client properties that authenticate with it.
     Create {
-        /// The user as whom the token logs in; you by default.
+        /// The user that the token authenticates as; by default, you.
         #[arg(long, value_name = "USER", value_parser = Principal::parse_user)]
         owner: Option<Principal>,
         /// A further user who may renew and expire the token; can be repeated.

@@ -57,8 +57,8 @@ async fn show(context: &Context, arguments: &ClusterTopArguments) -> anyhow::Res
     let mut earlier = TrafficReading::read(&admin).await?;
     anyhow::ensure!(
         earlier.has_report(),
-        "no broker reports its traffic: that needs Ottla's brokers, and the right Describe on the \
-         cluster"
+        "no broker reports its traffic: that needs Ottla's brokers, and the Describe permission on \
+         the cluster"
     );
     for round in 0..rounds {
         let interval = Duration::from_millis(arguments.interval_ms);

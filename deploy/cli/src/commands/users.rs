@@ -16,8 +16,8 @@ pub(crate) enum UsersCommand {
     List,
     /// Create a user, or change a password. Asks for the password unless a flag supplies it.
     Set(SetArguments),
-    /// Delete a user with its connections and delegation tokens. It loses the rights of its roles;
-    /// its ACLs and quotas stay.
+    /// Delete a user with its connections and delegation tokens. It loses the permissions of its
+    /// roles; its ACLs and quotas stay.
     Delete {
         /// The user's name.
         #[arg(value_parser = user_name)]

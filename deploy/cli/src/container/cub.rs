@@ -33,7 +33,7 @@ enum Cub {
         /// Ask these coordinators instead.
         #[arg(short, long = "zookeeper_connect", conflicts_with_all = ["brokers", "config"])]
         zookeeper: Option<String>,
-        /// Client properties, for TLS and a login.
+        /// Client properties, for TLS and authentication.
         #[arg(short, long)]
         config: Option<PathBuf>,
         /// Overrides security.protocol of the properties.

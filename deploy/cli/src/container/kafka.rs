@@ -215,8 +215,8 @@ fn closed_listeners(config: &BrokerConfig) -> Vec<String> {
         let is_open = open.iter().any(|other| other.eq_ignore_ascii_case(name));
         if !has_login && !is_open && !is_loopback_host(&end.host) {
             warnings.push(format!(
-                "listener {name} has no login, so it serves only this container. To serve the host \
-                 and other containers, add {name} to OTTLA_BROKER_INSECURE_LISTENERS"
+                "listener {name} has no authentication, so it serves only this container. To serve \
+                 the host and other containers, add {name} to OTTLA_BROKER_INSECURE_LISTENERS"
             ));
         }
     }

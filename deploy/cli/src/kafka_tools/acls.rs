@@ -142,7 +142,7 @@ impl Acls {
         }
         let has_role = self.operations.producer || self.operations.consumer;
         let is_unused = has_role && self.operations.of_roles(resource_type).is_empty();
-        is_unused.then_some("the role needs no right on it")
+        is_unused.then_some("the role needs no permission on it")
     }
 
     fn changes(&self) -> anyhow::Result<Vec<Change>> {

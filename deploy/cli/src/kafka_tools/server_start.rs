@@ -183,7 +183,7 @@ fn log_dir(link: &Path) -> anyhow::Result<PathBuf> {
         base.join("logs")
     });
     fs::create_dir_all(&dir).with_context(|| {
-        format!("cannot create the log folder {} (LOG_DIR names another)", dir.display())
+        format!("cannot create the log directory {} (LOG_DIR names another)", dir.display())
     })?;
     Ok(dir)
 }

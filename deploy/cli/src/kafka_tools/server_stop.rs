@@ -19,14 +19,14 @@ use crate::output::misuse;
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_PAUSE: Duration = Duration::from_millis(50);
 
-/// Stop the brokers that were started with kafka-server-start.sh of the same folder. SIGNAL=KILL
-/// in the environment ends them at once.
+/// Stop the brokers that were started with kafka-server-start.sh from the same directory.
+/// SIGNAL=KILL in the environment ends them at once.
 #[derive(Debug, Parser)]
 #[command(name = "kafka-server-stop", version)]
 pub(crate) struct BrokerStop {}
 
-/// Stop the coordinator members that were started with zookeeper-server-start.sh of the same
-/// folder. SIGNAL=KILL in the environment ends them at once.
+/// Stop the coordinator members that were started with zookeeper-server-start.sh from the same
+/// directory. SIGNAL=KILL in the environment ends them at once.
 #[derive(Debug, Parser)]
 #[command(name = "zookeeper-server-stop", version)]
 pub(crate) struct CoordinatorStop {}
@@ -57,7 +57,7 @@ impl Server {
 
 /// The absolute path of the link by which this program was called.
 pub(crate) fn link_path(program: &Path) -> anyhow::Result<PathBuf> {
-    let name = program.file_name().context("the program has no name")?;
+    let name = program.file_name().context("the binary has no name")?;
     let parent = program.parent().filter(|parent| !parent.as_os_str().is_empty());
     let folder = match parent {
         Some(folder) => folder.to_owned(),

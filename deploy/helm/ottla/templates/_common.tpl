@@ -105,7 +105,7 @@ tolerations: {{- toYaml . | nindent 2 }}
 {{- end }}
 {{- end }}
 
-{{/* A component's config files and secrets, in one folder. Takes the component's name. */}}
+{{/* A component's config files and secrets, in one directory. Takes the component's name. */}}
 {{- define "ottla.volumes" -}}
 volumes:
   - name: config

@@ -104,7 +104,7 @@ bucket.s3.endpoint={{ required "bucket.url needs bucket.endpoint: amazon, or a s
 broker-{{ last . }}.{{ $external.domain }}:{{ eq $external.type "NodePort" | ternary (add $external.firstNodePort (last .)) 9094 }}
 {{- end }}
 
-{{/* Takes the root. It has no password: people log in with their own. */}}
+{{/* Takes the root. It has no password: people sign in with their own. */}}
 {{- define "ottla.console.properties" -}}
 bootstrap.servers={{ include "ottla.bootstrap" . }}
 security.protocol=SASL_SSL

@@ -147,7 +147,7 @@ impl BucketConfig {
         let is_path = |folder: PathBuf| folder.is_absolute() || folder.starts_with(".");
         match self.folder().map(is_path) {
             Some(false) if means_s3 => {
-                let reason = "begin a bucket in S3 with s3://, and a folder with / or ./";
+                let reason = "begin a bucket in S3 with s3://, and a directory with / or ./";
                 Err(Problem::new(URL, reason))
             }
             Some(_) => Ok(()),
@@ -171,7 +171,7 @@ impl BucketConfig {
         };
         if !self.in_s3().is_some_and(|(name, prefix)| is_name(name) && is_prefix(prefix)) {
             let reason = "expected s3://BUCKET/PREFIX, without a server, keys or options, or the \
-                          full path of a folder";
+                          full path of a directory";
             return Err(Problem::new(URL, reason));
         }
         let reason = match self.s3.endpoint.as_deref() {

@@ -150,12 +150,12 @@ pub(super) fn log_dirs(read: &Read<'_>) -> Result<Vec<PathBuf>, Problem> {
         dirs = read.list("log.dir");
     }
     if dirs.is_empty() {
-        return Err(Problem::new("log.dirs", "must be set to the folders for the data"));
+        return Err(Problem::new("log.dirs", "must be set to the directories for the data"));
     }
     for (index, dir) in dirs.iter().enumerate() {
         if dir.contains('"') {
             let reason =
-                format!("{dir:?} would be a folder with quotes in its name; leave them out");
+                format!("{dir:?} would be a directory with quotes in its name; leave them out");
             return Err(Problem::new("log.dirs", reason));
         }
         if dirs.iter().take(index).any(|other| absolute(other) == absolute(dir)) {

@@ -274,7 +274,8 @@ impl<'a> Lookup<'a> {
             let Some(class) = self.text(key) else { continue };
             let short = class.strip_prefix("org.apache.kafka.common.security.");
             if !short.is_some_and(|short| KNOWN_CLASSES.contains(&short)) {
-                let reason = format!("Ottla loads no Java classes, so {class} cannot check logins");
+                let reason =
+                    format!("Ottla loads no Java classes, so {class} cannot authenticate clients");
                 return Err(self.problem(key, reason));
             }
         }

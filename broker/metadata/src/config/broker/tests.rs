@@ -150,7 +150,7 @@ fn mistakes_are_named_with_their_place() {
             "log.retention.hours=0",
             "line 3: Invalid value 0 for configuration log.retention.hours: Value must be at least",
         ),
-        ("log.dirs=\"/a,/b\"", "line 3: log.dirs: \"\\\"/a\" would be a folder with quotes"),
+        ("log.dirs=\"/a,/b\"", "line 3: log.dirs: \"\\\"/a\" would be a directory with quotes"),
         ("coordinator.connect=\"a:1,b:2\"", "\"\\\"a:1\" is not host:port"),
         ("coordinator.connect=somewhere", "\"somewhere\" is not host:port"),
         ("max.connections.per.ip.overrides=1.2.3.4", "\"1.2.3.4\" is not host:count"),

@@ -74,7 +74,7 @@ fn of_listener(
     };
     if client_auth != ClientAuth::None && options.trust_store.is_none() {
         let reason = "needs ssl.truststore.location or ssl.truststore.certificates; with the \
-                      system's roots, anyone with a web certificate could log in";
+                      system's roots, anyone with a web certificate could authenticate";
         return Err(TlsError::setting(CLIENT_AUTH, reason));
     }
     options.protocols.check()?;

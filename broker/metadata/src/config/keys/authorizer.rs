@@ -11,9 +11,9 @@ config_keys! {
         "Whether the authorizer allows everything on a resource that no ACL covers.";
     List "audit.log.events" = "change,denial,login_failure",
         ListOf(&["change", "denial", "login_failure", "login", "access"]), ReadOnly, Works:
-        "What the audit log records; login and access are successful logins and allowed requests.";
+        "Events to audit. login means successful authentications; access means allowed requests.";
     String "audit.log.file" = null, Any, ReadOnly, Works:
-        "File to which changes, denials and logins are appended as JSON lines. Off if not set.";
+        "File that records changes, denials and authentications as JSON lines. Off if not set.";
     List "sasl.oauthbearer.groups.claim.names" = "", Any, ReadOnly, Works:
         "Claims of an OAuth token that hold its groups, such as groups or realm_access.roles.";
     Boolean "sasl.oauthbearer.groups.claim.required" = "false", Any, ReadOnly, Works:

@@ -42,7 +42,7 @@ config_keys! {
     String "bucket.s3.truststore.location" = null, Any, ReadOnly, Works:
         "PEM file with the authorities of the endpoint's certificate; by default the system's.";
     String "bucket.url" = null, Any, ReadOnly, Works:
-        "s3://BUCKET/PREFIX, or a folder that all brokers share. Off if not set.";
+        "s3://BUCKET/PREFIX, or a directory that all brokers share. Off if not set.";
 }
 
 config_keys! {

@@ -28,7 +28,7 @@ pub(crate) const ASSIGNED_IN_PLACE: Effect =
 pub(crate) const AT_ONCE: Effect =
     Ignored("this work is done as soon as it is due, without a schedule");
 pub(crate) const BROKER_LOGIN: Effect =
-    Ignored("brokers need no SASL user: they log in to each other with the cluster's secret");
+    Ignored("brokers need no SASL user: they authenticate each other with the cluster's secret");
 pub(crate) const CHECKPOINTS: Effect =
     Ignored("all checkpoints are written every log.flush.offset.checkpoint.interval.ms");
 pub(crate) const CLEANER_BUFFERS: Effect =

@@ -159,7 +159,7 @@ config_keys! {
     Int "offsets.topic.segment.bytes" = "104857600", AtLeast(1), ReadOnly, Works:
         "Size of the segments of the offsets topic.";
     Int "producer.id.expiration.ms" = "86400000", AtLeast(1), ClusterWide, Works:
-        "A producer id that is not used for this long is forgotten.";
+        "A producer ID that is not used for this long is forgotten.";
     Int "share.coordinator.append.linger.ms" = "-1", AtLeast(-1), ReadOnly, SHARE_SHARDS:
         "Time for which share state records are collected before they are written; -1 adapts.";
     Int "share.coordinator.cached.buffer.max.bytes" = "1048588", AtLeast(524_288),
@@ -198,7 +198,7 @@ config_keys! {
         "Whether the first write of a transaction to a partition is verified.";
     Int "transaction.remove.expired.transaction.cleanup.interval.ms" = "3600000",
         AtLeast(1), ReadOnly, Works:
-        "How often the broker checks for expired transactional ids.";
+        "How often the broker checks for expired transactional IDs.";
     Int "transaction.state.log.load.buffer.size" = "5242880", AtLeast(1), ReadOnly, Works:
         "Bytes read at a time when transaction state is loaded.";
     Int "transaction.state.log.min.isr" = "2", AtLeast(1), ReadOnly, Works:
@@ -212,5 +212,5 @@ config_keys! {
     Boolean "transaction.two.phase.commit.enable" = "false", Any, ReadOnly, TWO_PHASE_COMMIT:
         "Whether transactions may take part in two-phase commits of others.";
     Int "transactional.id.expiration.ms" = "604800000", AtLeast(1), ReadOnly, Works:
-        "A transactional id that is not used for this long is forgotten.";
+        "A transactional ID that is not used for this long is forgotten.";
 }

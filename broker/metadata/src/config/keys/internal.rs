@@ -47,7 +47,7 @@ config_keys! {
     Long "log.initial.task.delay.ms" = "30000", AtLeast(0), ReadOnly, AT_ONCE:
         "Time after start before retention, flushing and checkpoints begin.";
     Int "producer.id.expiration.check.interval.ms" = "600000", AtLeast(1), ReadOnly, Works:
-        "How often the broker checks for expired producer ids.";
+        "How often the broker checks for expired producer IDs.";
     Long "remote.log.index.file.cache.ttl.ms" = "900000", AtLeast(-1), ReadOnly, TIERED:
         "Time for which unused indexes of tiered storage stay in the cache.";
     Long "remote.log.manager.task.retry.backoff.max.ms" = "30000", AtLeast(1), ReadOnly, TIERED:

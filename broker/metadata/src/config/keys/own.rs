@@ -53,9 +53,9 @@ config_keys! {
     pub(crate) const USER_LIMITS: OttlaOptional;
 
     Int "producer.ids.per.hour.max" = "100000", AtLeast(1), ReadOnly, Works:
-        "New producer IDs an hour on each broker, for a user or for an address without a login.";
+        "New producer IDs per hour on each broker, for each user or unauthenticated address.";
     Long "schema.registry.user.bytes.max" = "134217728", AtLeast(1), ReadOnly, Works:
-        "Memory of the schemas, configs and modes that one logged-in user may add to the registry.";
+        "Registry memory that one authenticated user may fill with schemas, configs and modes.";
 }
 
 config_keys! {
@@ -85,7 +85,7 @@ config_keys! {
     String "coordinator.ssl.truststore.type" = null, Any, ReadOnly, Works:
         "PEM, PKCS12 or JKS; by default the content decides.";
     String "coordinator.user" = null, Any, ReadOnly, Works:
-        "Name with which brokers log in to the coordinators, the same for all of them.";
+        "User name with which brokers authenticate to the coordinators; the same on all brokers.";
     Password "http.auth.token" = null, Any, ReadOnly, Works:
         "Bearer token or basic password for /metrics and the details of /health and /ready.";
     Password "http.ssl.key.password" = null, Any, ReadOnly, Works:
@@ -95,9 +95,9 @@ config_keys! {
     Password "http.ssl.keystore.password" = null, Any, ReadOnly, Works:
         "Password of that file.";
     List "insecure.listeners" = null, Any, ReadOnly, Works:
-        "Listeners without a login that serve other machines too, by name, or HTTP or REGISTRY.";
+        "Listeners that serve other hosts without authentication: their names, HTTP or REGISTRY.";
     List "mirror.kerberos.keytabs" = "", Any, ReadOnly, Works:
-        "Keytabs on this broker with which any mirror may log in to its source.";
+        "Keytabs on this broker that any mirror may use to authenticate to its source.";
     List "sasl.kerberos.shared.users" = "", Any, ReadOnly, Works:
         "Users of SCRAM or PLAIN to which Kerberos principals may map; * for all.";
     Password "sasl.scram.initial.users" = null, Any, ReadOnly, Works:

@@ -25,7 +25,7 @@ config_keys! {
     String "schema.registry.listen" = null, Any, ReadOnly, Works:
         "Address, host:port, where this broker serves the schema registry. Off if not set.";
     String "schema.registry.security.protocol" = null, OneOfIgnoreCase(PROTOCOLS), ReadOnly, Works:
-        "TLS and login of the registry, as the listener REGISTRY; by default the first listener's.";
+        "Security protocol of the registry's listener, REGISTRY; by default the first listener's.";
     String "schema.registry.topic" = "_schemas", Any, ReadOnly, Works:
         "Topic that holds the schemas, the same on all brokers.";
     Short "schema.registry.topic.replication.factor" = "3", AtLeast(1), ReadOnly, Works:
@@ -46,7 +46,7 @@ config_keys! {
         ClusterWide, Works:
         "Subject of values: TopicNameStrategy, RecordNameStrategy or TopicRecordNameStrategy.";
     String "schema.validation.level" = "id", OneOf(&["id", "payload"]), ClusterWide, Works:
-        "What schema validation checks: the id, or the payload too.";
+        "What schema validation checks: the ID, or the payload too.";
     Boolean "schema.validation.warn.only" = "false", Any, ClusterWide, Works:
         "Whether records that fail schema validation are accepted, and only logged and counted.";
 }

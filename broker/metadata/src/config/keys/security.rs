@@ -31,11 +31,11 @@ config_keys! {
     List "sasl.enabled.mechanisms" = "GSSAPI", Any, PerBroker, Works:
         "Offered SASL mechanisms: SCRAM-SHA-512, SCRAM-SHA-256, PLAIN, OAUTHBEARER, GSSAPI.";
     Password "sasl.jaas.config" = null, Any, PerBroker, Works:
-        "Login settings of a SASL mechanism in JAAS format.";
+        "Login module and options of a SASL mechanism, in JAAS format.";
     String "sasl.kerberos.kinit.cmd" = "/usr/bin/kinit", Any, PerBroker, KERBEROS:
         "Path of the kinit command.";
     Long "sasl.kerberos.min.time.before.relogin" = "60000", Any, PerBroker, KERBEROS:
-        "Shortest time between two Kerberos logins.";
+        "Shortest time between two attempts to authenticate with Kerberos.";
     List "sasl.kerberos.principal.to.local.rules" = "DEFAULT", Any, PerBroker, Works:
         "Rules that turn Kerberos principals into short names.";
     String "sasl.kerberos.service.name" = null, Any, PerBroker, Works:
@@ -61,9 +61,9 @@ config_keys! {
     Double "sasl.login.refresh.window.jitter" = "0.05", Any, PerBroker, BROKER_LOGIN:
         "Random share of the time before a SASL credential is renewed.";
     Long "sasl.login.retry.backoff.max.ms" = "10000", Any, ReadOnly, BROKER_LOGIN:
-        "Longest wait between two logins at the OAuth provider.";
+        "Longest wait between two attempts to get a token from the OAuth provider.";
     Long "sasl.login.retry.backoff.ms" = "100", Any, ReadOnly, BROKER_LOGIN:
-        "First wait between two logins at the OAuth provider.";
+        "First wait between two attempts to get a token from the OAuth provider.";
     String "sasl.mechanism.inter.broker.protocol" = "GSSAPI", Any, PerBroker, BROKER_LOGIN:
         "SASL mechanism between brokers.";
     Boolean "sasl.oauthbearer.allow.unverified.audience" = "false", Any, ReadOnly, Works:
@@ -81,7 +81,7 @@ config_keys! {
     String "sasl.oauthbearer.assertion.claim.iss" = null, Any, ReadOnly, BROKER_LOGIN:
         "Issuer claim of OAuth assertions.";
     Boolean "sasl.oauthbearer.assertion.claim.jti.include" = "false", Any, ReadOnly, BROKER_LOGIN:
-        "Whether OAuth assertions bear an id of their own.";
+        "Whether OAuth assertions include a unique ID.";
     Int "sasl.oauthbearer.assertion.claim.nbf.seconds" = "60", Between(0, 3600),
         ReadOnly, BROKER_LOGIN:
         "Seconds before now from which an OAuth assertion is good.";
@@ -97,7 +97,7 @@ config_keys! {
     String "sasl.oauthbearer.assertion.template.file" = null, Any, ReadOnly, BROKER_LOGIN:
         "File with further claims of OAuth assertions.";
     String "sasl.oauthbearer.client.credentials.client.id" = null, Any, ReadOnly, BROKER_LOGIN:
-        "Client id for the OAuth client-credentials grant.";
+        "Client ID for the OAuth client-credentials grant.";
     Password "sasl.oauthbearer.client.credentials.client.secret" = null, Any,
         ReadOnly, BROKER_LOGIN:
         "Client secret for the OAuth client-credentials grant.";

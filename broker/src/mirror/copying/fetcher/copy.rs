@@ -134,7 +134,7 @@ impl PartitionCopy {
         self.failures = self.failures.saturating_add(1);
         let cause = match failure {
             CopyFailure::Source(ErrorCode::TopicAuthorizationFailed) => {
-                "the mirror's login needs Read on the topic at the source".to_owned()
+                "the mirror's user needs Read on the topic at the source".to_owned()
             }
             CopyFailure::Source(code) => format!("the source answers {code}"),
             CopyFailure::Local(cause) => cause,

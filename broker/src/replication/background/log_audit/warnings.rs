@@ -30,7 +30,7 @@ pub(super) fn update(
                    them or gives them another ID. Do not create them again, which moves the logs \
                    to the trash. To get them back, see \
                    docs/operate/recovery.md#topics-that-the-backup-lacks; to give them up, stop \
-                   the broker and remove the folders";
+                   the broker and remove the directories";
     report(problems, "metadata/unknown", unknown, unserved.unknown.iter().map(ToString::to_string));
     let unassigned = "logs of these topics are no longer assigned to this broker, and are kept \
                       until all assigned replicas are in sync, and while their disk is stalled";

@@ -134,7 +134,7 @@ impl Sender {
             Verdict::OutOfOrder | Verdict::UnknownProducer | Verdict::Fenced
                 if can_change_identity =>
             {
-                tracing::warn!(%error, "the producer id is no longer valid; requesting a new one");
+                tracing::warn!(%error, "the producer ID is no longer valid; requesting a new one");
                 partition.last_error = Some(error);
                 let index = batch.index;
                 partition.put_back(batch);
@@ -317,7 +317,7 @@ impl Sender {
                 });
             }
             Err(error) if error.is_retriable() => {
-                tracing::debug!(%error, "cannot get a producer id yet");
+                tracing::debug!(%error, "cannot get a producer ID yet");
                 let pause = self.refresh.backoff.next(fastrand::f64());
                 self.identity = Identity::Wanted { not_before: Instant::now() + pause };
                 for partition in &mut self.partitions {

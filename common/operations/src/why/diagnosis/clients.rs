@@ -130,7 +130,7 @@ fn refusal(incident: &IncidentReport) -> String {
     };
     match incident.kind {
         IncidentKind::Denied => format!("{client} is denied {what} on {resource}"),
-        IncidentKind::LoginFailed => format!("{client} cannot log in: {what}"),
+        IncidentKind::LoginFailed => format!("{client} cannot authenticate: {what}"),
         IncidentKind::WriteRefused if topic.is_some() && !message.is_empty() => {
             format!(
                 "{client} cannot write to {resource}: {what}, {}",

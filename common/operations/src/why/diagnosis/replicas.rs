@@ -98,12 +98,12 @@ pub(super) fn slow(evidence: &Evidence) -> Option<Finding> {
     });
     let (id, sync_ms) = lately.map(|(id, _, sync_ms)| (id, sync_ms as f64)).or(on_average)?;
     let sentence = format!(
-        "The disks of broker {id} take {:.1} s for a sync, and every commit waits for one.",
+        "The disks of broker {id} take {:.1} s for an fsync, and every commit waits for one.",
         sync_ms / 1000.0
     );
     let mut finding = Finding::of(Cause::SlowReplica, sentence);
     if let Some((_, dir, _)) = lately {
-        finding.now(format!("All recent syncs of log directory {} were that slow.", dir.path));
+        finding.now(format!("All recent fsyncs of log directory {} were that slow.", dir.path));
     }
     add_sync_times(evidence, &Vec::from_iter(evidence.brokers.keys().copied()), &mut finding);
     Some(finding.advise(CHECK_BROKER, command("cluster log-dirs", &[])))
@@ -127,7 +127,7 @@ fn add_sync_times(evidence: &Evidence, ids: &[i32], finding: &mut Finding) {
     let mut times: Vec<_> = chosen.filter_map(|(id, it)| Some((id, sync_ms(it)?))).collect();
     times.sort_by(|one, other| other.1.total_cmp(&one.1));
     for (id, sync_ms) in times.into_iter().take(FACTS_MAX) {
-        finding.now(format!("Recent syncs of broker {id} took {sync_ms:.0} ms on average."));
+        finding.now(format!("Recent fsyncs of broker {id} took {sync_ms:.0} ms on average."));
     }
 }
 

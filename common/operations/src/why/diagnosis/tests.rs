@@ -283,7 +283,7 @@ fn the_cluster_warns_of_disks_certificates_coordinators_and_flapping() {
                 history(evidence).syncs = points(&[(MINUTE_MS, 0), (0, 20)]);
                 history(evidence).sync_ms = points(&[(MINUTE_MS, 0), (0, 50_000)]);
             },
-            "take 2.5 s for a sync",
+            "take 2.5 s for an fsync",
         ),
         (|evidence| history(evidence).certificate_left_ms = Some(-5000), "expired 5 s ago"),
         (
@@ -369,7 +369,7 @@ fn syncs_that_have_just_become_slow_are_named() {
     let dir = DirReport { slow_sync_ms: Some(2000), ..DirReport::default() };
     evidence.brokers.get_mut(&1).unwrap().dirs = vec![dir];
     assert_eq!(causes(&evidence), [Cause::SlowReplica]);
-    assert!(diagnose(&evidence).finding.sentence.contains("take 2.0 s for a sync"));
+    assert!(diagnose(&evidence).finding.sentence.contains("take 2.0 s for an fsync"));
 }
 
 #[test]

@@ -88,7 +88,10 @@ async fn a_stranger_gets_nothing_but_the_greeting_in_any_protocol() {
 
     for word in crate::frontends::four_letter::WORDS {
         let answer = answer_of(member.address, word).await;
-        assert!(answer.ends_with("requires a login.\n") || answer == "imok", "{word}: {answer}");
+        assert!(
+            answer.ends_with("requires authentication.\n") || answer == "imok",
+            "{word}: {answer}"
+        );
     }
     let mut kafka = TcpStream::connect(member.address).await.unwrap();
     kafka.write_all(&API_VERSIONS).await.unwrap();

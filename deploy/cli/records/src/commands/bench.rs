@@ -46,7 +46,7 @@ pub enum BenchCommand {
     Latency(LatencyArguments),
     /// Measure consumer groups: joining, rebalancing, heartbeats, commits.
     Groups(groups::GroupsArguments),
-    /// Measure new connections, with their TLS handshakes and logins.
+    /// Measure new connections, with their TLS handshakes and authentication.
     Connect(connect::ConnectArguments),
 }
 

@@ -64,7 +64,9 @@ impl Properties {
             value => value.is_empty(),
         };
         if let Some(key) = SASL_KEYS.into_iter().find(|key| !fits(key)) {
-            let reason = format!("{key} belongs to another login than {ISSUER_KEY}; remove one");
+            let reason = format!(
+                "{key} belongs to another authentication method than {ISSUER_KEY}; remove one"
+            );
             return Err(misuse(format!("{}: {reason}", place(key))));
         }
         let mut settings = self.0.clone();

@@ -38,7 +38,7 @@ pub(crate) struct ExplainArguments {
     /// A group in the user's OAuth token; can be repeated. Its roles are looked up.
     #[arg(long, value_name = "GROUP")]
     member_of: Vec<String>,
-    /// The client has a delegation token that was created with an OAuth login, or by another user.
+    /// The client uses a delegation token that an OAuth client or another user created.
     #[arg(long, conflicts_with = "member_of")]
     unknown_groups: bool,
 }

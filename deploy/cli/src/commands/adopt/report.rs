@@ -42,9 +42,9 @@ impl Outcome {
             bail!("found {}", count_of(problems.len(), "problem"));
         }
         match self.returned.as_deref() {
-            Some([]) => output.done("These folders are Kafka's already.")?,
+            Some([]) => output.done("These directories are Kafka's already.")?,
             Some(ids) => {
-                output.done(format!("Gave the folders of {} back to Kafka.", nodes(ids)))?
+                output.done(format!("Gave the directories of {} back to Kafka.", nodes(ids)))?
             }
             None => {}
         }

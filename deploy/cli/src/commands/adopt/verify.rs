@@ -111,7 +111,7 @@ async fn compare<'a>(
         match metadata.topic(&log.topic).map(|topic| topic.leader(log.partition)) {
             Some(Ok(leader)) => by_leader.entry(leader).or_default().push(log),
             Some(Err(_)) => differ(log, "has no leader", true),
-            None => differ(log, "does not exist, or this login may not see it", false),
+            None => differ(log, "does not exist, or this user may not see it", false),
         }
     }
     for (leader, logs) in by_leader {

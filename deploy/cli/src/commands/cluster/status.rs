@@ -89,8 +89,9 @@ pub(crate) async fn print(output: Output, admin: &Admin) -> anyhow::Result<()> {
     for (id, names) in open {
         let names = names.join(", ");
         let names = names.escape_debug();
-        output
-            .line(format_args!("open to anyone, without a login: broker {id}, listener {names}"))?;
+        output.line(format_args!(
+            "open to anyone, without authentication: broker {id}, listener {names}"
+        ))?;
     }
     Ok(())
 }

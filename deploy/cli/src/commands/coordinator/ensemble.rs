@@ -123,7 +123,7 @@ pub(crate) async fn status(context: &Context) -> anyhow::Result<()> {
         if !status.open_listeners.is_empty() {
             let (id, names) = (status.member_id, status.open_listeners.join(", "));
             let names = names.escape_debug();
-            eprintln!("Member {id} is open to anyone, without a login: listener {names}");
+            eprintln!("Member {id} is open to anyone, without authentication: listener {names}");
         }
     }
     Ok(())

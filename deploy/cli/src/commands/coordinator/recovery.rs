@@ -25,8 +25,8 @@ use crate::output::{confirm, misuse, printable};
 /// Flags of `ottla coordinator new-ensemble`.
 #[derive(Args, Debug)]
 pub(crate) struct NewEnsembleArguments {
-    /// The data folder of a surviving member, which must be stopped.
-    #[arg(long, value_name = "FOLDER")]
+    /// The data directory of a surviving member, which must be stopped.
+    #[arg(long, value_name = "DIR")]
     dir: PathBuf,
     /// That member's number; needed if its ensemble had several members.
     #[arg(long, value_parser = clap::value_parser!(u64).range(MEMBER_IDS))]
@@ -51,11 +51,11 @@ pub(crate) struct RestoreArguments {
     /// The backup.
     file: PathBuf,
     /// The configuration file of the new ensemble's first member. It names the member's ID, data
-    /// folder and addresses; flags override it.
+    /// directory and addresses; flags override it.
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// That member's data folder, without any member's data.
-    #[arg(long, value_name = "FOLDER", required_unless_present = "config")]
+    /// That member's data directory. It must not contain any member's data.
+    #[arg(long, value_name = "DIR", required_unless_present = "config")]
     dir: Option<PathBuf>,
     /// The member's ID [default: 1]
     #[arg(long, value_parser = clap::value_parser!(u64).range(MEMBER_IDS))]
@@ -146,14 +146,14 @@ fn print_created(
         output.line(format_args!("The previous data is in {}.", replaced.display()))?;
     }
     output.line(format_args!(
-        "Next, start member {id} with its previous options. Its data folder is {}, which must \
+        "Next, start member {id} with its previous options. Its data directory is {}, which must \
          belong to the server's user.",
         dir.display()
     ))?;
     output.line(
-        "Once it leads, replace the other members, one at a time: move the old data folder away \
+        "Once it leads, replace the other members, one at a time: move the old data directory away \
          (with it, the old members could form the old ensemble again), start the member with an \
-         empty folder and add it:",
+         empty directory and add it:",
     )?;
     for (other, member) in old.members.iter().filter(|(other, _)| **other != id) {
         // A member that was catching up is meant to be a voter.

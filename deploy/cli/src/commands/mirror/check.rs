@@ -41,7 +41,7 @@ pub(super) async fn run(context: &Context, arguments: &CheckMirrorArguments) -> 
         output.value(&object)?;
     } else {
         let source = some_of(&link.settings.bootstrap);
-        output.line(format_args!("Mirror {name} of {source}, as far as its login sees:\n"))?;
+        output.line(format_args!("Mirror {name} of {source}, as far as its user can see:\n"))?;
         let rows = comparison.aspects.iter().map(|(aspect, verdict)| -> [Value; 2] {
             [aspect.word().into(), verdict.map_or("not copied", MirrorVerdict::word).into()]
         });

@@ -45,7 +45,8 @@ pub(crate) struct PromoteArguments {
     /// How long writes may be held; after that the promotion is rolled back.
     #[arg(long, value_name = "TIME", default_value = "5s", value_parser = limit_ms)]
     max_pause: u32,
-    /// Do not ask if groups, rights, configs or old records differ from the source, or are unknown.
+    /// Do not ask for confirmation when groups, permissions, configs or old records differ from the
+    /// source or cannot be compared.
     #[arg(short, long)]
     yes: bool,
 }

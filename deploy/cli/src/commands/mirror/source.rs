@@ -28,7 +28,7 @@ pub(super) struct SourceArguments {
     /// Brokers of the source: HOST:PORT,HOST:PORT… [default: bootstrap.servers of its properties]
     #[arg(long, value_name = "ADDRESSES")]
     from: Option<String>,
-    /// Client properties for the source, Java's or librdkafka's: TLS and login.
+    /// Client properties for the source, Java's or librdkafka's: TLS and credentials.
     #[arg(long, value_name = "FILE")]
     from_config: Option<PathBuf>,
     /// Take them from this profile.
@@ -75,8 +75,8 @@ impl SourceArguments {
             && self.from.is_none()
         {
             return Err(misuse(format!(
-                "the source needs {protocol}, and brokers do not reveal their login; give yours \
-                 with --from-config FILE or --from-profile PROFILE"
+                "the source needs {protocol}, and brokers do not reveal their credentials; give \
+                 yours with --from-config FILE or --from-profile PROFILE"
             )));
         }
         let properties = self.properties()?;
@@ -153,12 +153,12 @@ fn warn_of_plaintext(context: &Context) {
     let has_tls = protocol.contains("SSL");
     if !has_tls && !protocol.contains("SASL") {
         eprintln!(
-            "Warning: the source needs a login and this cluster none, so any client can read the \
-             copies, and write to the source if the mirror forwards"
+            "Warning: the source requires authentication and this cluster does not, so any client \
+             can read the copies, and write to the source if the mirror forwards"
         );
     }
     let remote = context.bootstrap_servers.iter().find(|it| !is_loopback_host(host_of(it)));
     if let Some(address) = remote.filter(|_| !has_tls) {
-        eprintln!("Warning: the source's login is sent to {address} unencrypted");
+        eprintln!("Warning: the source's credentials are sent to {address} unencrypted");
     }
 }

@@ -18,8 +18,8 @@ pub(super) struct ImportArguments {
     /// The registry to copy.
     #[arg(long, value_name = "URL")]
     from: String,
-    /// Properties with the login and TLS settings for it: basic.auth.user.info, bearer.auth.token,
-    /// ssl.truststore.location and the like.
+    /// Properties with the credentials and TLS settings for it: basic.auth.user.info,
+    /// bearer.auth.token, ssl.truststore.location and the like.
     #[arg(long, value_name = "FILE")]
     from_config: Option<PathBuf>,
     /// Only say what would be copied.

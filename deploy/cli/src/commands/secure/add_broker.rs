@@ -30,7 +30,7 @@ pub(crate) struct AddBrokerArguments {
     /// All names and IP addresses of the new server. Clients use the first.
     #[arg(long, required = true, value_delimiter = ',', value_name = "HOST,…")]
     host: Vec<Host>,
-    /// The broker's ID [default: the highest in the folder, plus one]
+    /// The broker's ID [default: the highest in the directory, plus one]
     #[arg(long, value_parser = clap::value_parser!(i32).range(0..))]
     id: Option<i32>,
     /// Its rack or zone. Required if the other brokers have one.
@@ -69,7 +69,9 @@ impl BrokerFile {
     fn read_all(folder: &SecureFolder) -> anyhow::Result<Vec<Self>> {
         let entries = folder.servers().read_dir();
         let mut all = Vec::new();
-        for entry in entries.context("--dir must be a folder of \"ottla secure init\"")?.flatten() {
+        for entry in
+            entries.context("--dir must be a directory created by \"ottla secure init\"")?.flatten()
+        {
             let path = entry.path().join(BROKER_FILE);
             if let Ok(host) = entry.file_name().to_string_lossy().parse()
                 && path.exists()
@@ -145,16 +147,16 @@ impl<'a> NewBroker<'a> {
     fn among(others: &'a [BrokerFile], arguments: &'a AddBrokerArguments) -> anyhow::Result<Self> {
         let host = arguments.host.first().context("a server needs a name")?;
         let last =
-            others.last().context("the folder has no broker whose config could be copied")?;
+            others.last().context("the directory has no broker whose config could be copied")?;
         let model = match &arguments.like {
             None => last,
             Some(like) => (others.iter().find(|other| other.host == *like))
-                .with_context(|| format!("the folder has no broker on {like}"))?,
+                .with_context(|| format!("the directory has no broker on {like}"))?,
         };
         let id = arguments.id.unwrap_or(last.id.saturating_add(1));
         for other in others {
             let is_taken = other.id == id || other.host == *host;
-            ensure!(!is_taken, "the folder has broker {} on {} already", other.id, other.host);
+            ensure!(!is_taken, "the directory has broker {} on {} already", other.id, other.host);
             let rack = other.settings.text(RACK_KEY, "");
             if arguments.rack.is_none() && !rack.is_empty() {
                 let (id, rack) = (other.id, printable(&rack));

@@ -67,7 +67,8 @@ impl SecureFolder {
 
     pub(crate) fn authority(&self) -> anyhow::Result<Authority> {
         let path = self.file(CA_KEY);
-        let text = files::text(&path).context("--dir must be a folder of \"ottla secure init\"")?;
+        let text = files::text(&path)
+            .context("--dir must be a directory created by \"ottla secure init\"")?;
         let authority =
             Authority::from_key_pem(&text).with_context(|| path.display().to_string())?;
         let trusted = self.file(CA_CERTIFICATE);

@@ -36,11 +36,11 @@ pub(crate) struct InitArguments {
     /// Run the coordinator members on these servers instead.
     #[arg(long, value_delimiter = ',', value_name = "HOST,…", conflicts_with = "members")]
     coordinator_hosts: Vec<Host>,
-    /// The absolute path to which you will copy a server's folder on that server
+    /// The absolute path to which you will copy a server's directory on that server
     /// [default: DIR/servers/HOST]
     #[arg(long, value_name = "DIR")]
     install_dir: Option<PathBuf>,
-    /// The absolute path of the data on each server [default: "data" in the server's folder]
+    /// The absolute path of the data on each server [default: "data" in the server's directory]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
     /// The brokers' port.

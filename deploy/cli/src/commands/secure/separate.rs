@@ -27,7 +27,7 @@ pub(crate) struct Separated {
 /// A path as part of a variable, which has no escapes.
 pub(crate) fn variable_path(path: &Path) -> anyhow::Result<String> {
     let text = path_value(path)?;
-    ensure!(!text.contains([':', '}']), "{text:?} contains : or }}; choose another folder");
+    ensure!(!text.contains([':', '}']), "{text:?} contains : or }}; choose another directory");
     Ok(text)
 }
 

@@ -71,7 +71,7 @@ impl ClusterSecrets {
             identity.map(|identity| identity.id).context("the password is not text")
         };
         Ok(format!(
-            "# No plaintext port: clients connect with TLS and log in with a password.\n\
+            "# No plaintext port: clients connect with TLS and authenticate with a password.\n\
              listen=\n\
              tls.key.store={dir}/{SERVER_KEY_STORE}\n\
              tls.trust.store={dir}/{CA_CERTIFICATE}\n\
@@ -79,7 +79,7 @@ impl ClusterSecrets {
              auth.required=digest\n\
              auth.digests={}\n\
              super.digest={}\n\n\
-             # Kafka's clients may start here. A broker checks their logins and certificates.\n\
+             # Kafka's clients may start here. A broker authenticates them.\n\
              kafka.tls.client.auth=broker\n\n\
              # Members prove who they are with their certificates and with this key.\n\
              peer.tls=true\n\
@@ -113,14 +113,14 @@ impl ClusterSecrets {
              ssl.keystore.location={dir}/{SERVER_KEY_STORE}\n\
              ssl.truststore.type=PEM\n\
              ssl.truststore.location={dir}/{CA_CERTIFICATE}\n\n\
-             # Logins. The initial users are created only while the cluster has no user.\n\
+             # Authentication. The initial users are created only while the cluster has no user.\n\
              sasl.enabled.mechanisms=SCRAM-SHA-512,SCRAM-SHA-256\n\
              sasl.scram.initial.users={}\n\
              delegation.token.secret.key={}\n\n\
              # Everybody but the super users needs ACLs.\n\
              authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n\
              super.users=User:{ADMIN}\n\n\
-             # The login on the coordinators.\n\
+             # The credentials for the coordinators.\n\
              {}\n\
              # With http.listen, /metrics needs this bearer token.\n\
              http.auth.token={}\n",
@@ -135,7 +135,7 @@ impl ClusterSecrets {
     pub(crate) fn client(&self, dir: &Path, addresses: &Addresses) -> anyhow::Result<String> {
         let dir = path_value(dir)?;
         Ok(format!(
-            "# The administrator's login, for ottla, Kafka's tools and Java clients.\n\
+            "# The administrator's credentials, for ottla, Kafka's tools and Java clients.\n\
              bootstrap.servers={}\n\
              security.protocol=SASL_SSL\n\
              ssl.truststore.type=PEM\n\
@@ -155,7 +155,7 @@ impl ClusterSecrets {
     /// Like [`client`](Self::client), for librdkafka.
     pub(crate) fn kcat(&self, dir: &Path, addresses: &Addresses) -> anyhow::Result<String> {
         Ok(format!(
-            "# The administrator's login, for kcat and other clients built on librdkafka.\n\
+            "# The administrator's credentials, for kcat and other clients built on librdkafka.\n\
              bootstrap.servers={}\n\
              security.protocol=SASL_SSL\n\
              ssl.ca.location={}/{CA_CERTIFICATE}\n\
@@ -192,7 +192,7 @@ pub(crate) fn path_value(path: &Path) -> anyhow::Result<String> {
     let text = path.to_str().with_context(|| format!("{} is not UTF-8", path.display()))?;
     ensure!(
         !text.contains(|c: char| c.is_control() || matches!(c, '\\' | ',')),
-        "{text:?} contains a comma, a backslash or a control character; choose another folder"
+        "{text:?} contains a comma, a backslash or a control character; choose another directory"
     );
     Ok(text.trim_end_matches('/').to_owned())
 }

@@ -70,10 +70,10 @@ pub(crate) struct ProducerPerf {
     /// Interval in milliseconds at which to print progress info.
     #[arg(long, default_value_t = 5_000, value_parser = clap::value_parser!(u64).range(1..))]
     reporting_interval: u64,
-    /// The transactional id to use. Replaces transactional.id of the properties.
+    /// The transactional ID to use. Replaces transactional.id of the properties.
     #[arg(long)]
     transactional_id: Option<String>,
-    /// Commit each transaction after this time, in milliseconds; 3000 if only an id is given.
+    /// Commit each transaction after this time, in milliseconds; 3000 if only an ID is given.
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
     transaction_duration_ms: Option<u64>,
 }

@@ -99,7 +99,7 @@ pub(super) async fn check_names(admin: &Admin) -> anyhow::Result<()> {
         let size = entries.iter().find(|entry| entry.name == "segment.bytes");
         anyhow::ensure!(
             size.and_then(|entry| entry.value.as_deref()) == Some(SEGMENT_BYTES),
-            "it would write to your topic {name}; give it a data folder of its own with --dir"
+            "it would write to your topic {name}; give it a data directory of its own with --dir"
         );
     }
     Ok(())
