@@ -84,6 +84,56 @@ test("a connector is created in the console, paused, resumed and deleted", async
   assert.deepEqual(names(), []);
 });
 
+test("an edit keeps hidden values, and shows the worker's errors beside the input", async () => {
+  const config = { ...SINK, name: "edited", "db.password": "hush-1234", "db.url": "jdbc:x://db/shop?password=hush" };
+  const stored = async () => JSON.parse((await request(`${url}/connectors/edited/config`)).text);
+  const text = () => page.locator("[name=config]").inputValue();
+  create("edited", config);
+  await untilTasks("edited", "RUNNING");
+  await page.goto("/connectors/edited");
+  await page.follow("Edit config");
+  await page.shows("The config is unchanged");
+  const masked = JSON.parse(await text());
+  const enter = (changes) => page.fillForm({ config: JSON.stringify({ ...masked, ...changes }, null, 2) });
+  for (const [changes, reason] of [
+    [{ "db.url": "jdbc:x://db/other?[hidden]" }, "contains a mask"],
+    [{ "db.url": "jdbc:x://other/shop" }, 'enter these again: "db.password"'],
+    [{ "tasks.max": "many" }, "Invalid value many for configuration tasks.max"],
+  ]) {
+    await enter(changes);
+    const typed = await text();
+    await page.push("Save");
+    await page.shows(reason, "#change [role=alert]");
+    await page.expectStatus(422);
+    assert.deepEqual([await text(), await stored()], [typed, config]);
+    assert.doesNotMatch(await page.content(), /hush/);
+  }
+  await look("edit");
+  await page.setViewportSize({ width: 390, height: 800 });
+  await look("edit-narrow");
+  await page.setViewportSize({ width: 1280, height: 800 });
+
+  // Another administrator changes the config while the form is open.
+  const body = JSON.stringify({ ...config, "tasks.max": "3", "db.password": "hush-5678" });
+  await fetch(`${url}/connectors/edited/config`, { method: "PUT", headers: { "content-type": "application/json" }, body });
+  await enter({ "tasks.max": "2" });
+  await page.push("Save");
+  await page.shows("was changed after you opened this form");
+  await page.expectStatus(422);
+  await page.push("Save");
+  await page.announces("Updated connector edited");
+  assert.deepEqual(await stored(), { ...config, "tasks.max": "2", "db.password": "hush-5678" });
+
+  await page.follow("Edit config");
+  await enter({ "db.password": "hush-new" });
+  await page.push("Save");
+  await page.waitForURL("**/connectors/edited");
+  assert.deepEqual(await stored(), { ...config, "db.password": "hush-new" });
+  assert.doesNotMatch(await page.content(), /hush/);
+  await page.goto("/connectors");
+  connectors(["delete", "edited", "--yes"]);
+});
+
 test("the lag of a sink and its tasks is that of its own group", async () => {
   create("orders-sink", { ...SINK, "tasks.max": 2, "consumer.override.group.id": "warehouse" });
   await until(() => {
@@ -140,7 +190,7 @@ test("a failed task is a problem, and shows its cause without secrets", async ()
   await page.goto("/connectors");
   await page.shows("1 task failed");
   await look("list");
-  for (const path of ["/", "/connectors", "/connectors/broken", "/connectors/login", "/change/restart-connector?connector=broken"]) {
+  for (const path of ["/", "/connectors", "/connectors/broken", "/connectors/login", "/change/restart-connector?connector=broken", "/change/edit-connector?connector=broken"]) {
     assert.doesNotMatch((await request(site + path)).text, /hush/, path);
   }
   connectors(["delete", "login", "--yes"]);
@@ -228,15 +278,15 @@ test("seeing and changing take rights on the cluster, and a console that allows 
   await alice.goto("/connectors/lines");
   await alice.locator("[name=user]").fill("alice");
   await alice.locator("[name=password]").fill("alice's password");
-  await alice.push("Log in");
-  await alice.shows("takes Describe and DescribeConfigs");
+  await alice.push("Sign in");
+  await alice.shows("requires Describe and DescribeConfigs");
   const token = await alice.locator("#sidebar [name=token]").inputValue();
   const send = (who, path, form) => who.evaluate(([path, form]) => {
     return fetch(path, form ? { method: "POST", body: new URLSearchParams(form) } : {}).then((it) => it.text());
   }, [path, form]);
   const changeAll = async (who, token, reason) => {
     const form = { token, apply: "true", confirm: "lines", config: JSON.stringify({ name: "new", ...SINK }) };
-    for (const verb of ["create", "pause", "resume", "restart", "delete"]) {
+    for (const verb of ["create", "edit", "pause", "resume", "restart", "delete"]) {
       assert.match(await send(who, `/change/${verb}-connector?connector=lines`, form), reason);
     }
   };
@@ -249,14 +299,14 @@ test("seeing and changing take rights on the cluster, and a console that allows 
   // She may not see the group, and no parameter names another worker.
   await until(async () => (await send(alice, `/connectors/orders-sink?connect=${other.address}&url=${other.address}`)).includes("The lag is unknown"));
   assert.match(await send(alice, "/connectors/lines"), /unknown whether all workers are alive/);
-  await changeAll(alice, token, /takes Alter on the cluster/);
+  await changeAll(alice, token, /requires Alter on the cluster/);
 
   allow("Alter");
   const reader = await openPage((await startConsole(...dev.flags, "--connect", url)).console);
   await reader.goto("/connectors/lines");
   await reader.locator("[name=user]").fill("alice");
   await reader.locator("[name=password]").fill("alice's password");
-  await reader.push("Log in");
+  await reader.push("Sign in");
   await reader.shows("FileStreamSource");
   assert.equal(await reader.locator("a[href*='/change/']").count(), 0);
   await changeAll(reader, await reader.locator("#sidebar [name=token]").inputValue(), /read-only/);

@@ -25,7 +25,7 @@ after(cleanUp);
 async function logIn(page, user, password) {
   await page.locator("[name=user]").fill(user);
   await page.locator("[name=password]").fill(password);
-  await page.push("Log in");
+  await page.push("Sign in");
 }
 
 async function cookieOf(page) {
@@ -85,6 +85,15 @@ test("a user sees and changes only what the cluster allows, whoever else is logg
   await alice.locator("#change [role=alert]").waitFor();
   assert.match(dev.ottla(["topics", "list"]), /open/);
 
+  await alice.goto("/change/empty-topic?topic=open");
+  await alice.locator("[name=confirm]").fill("open");
+  await alice.push("Empty topic");
+  await alice.shows("Nothing was deleted: you need the Delete permission");
+  assert.match(await get("/topics/open"), /value-of-open/);
+  const level = { token: await alice.locator("#change [name=token]").inputValue(), apply: "true", level: "NONE" };
+  await request(`${dev.console}/change/set-compatibility?subject=open-value`, { form: level, headers: { ...headers, origin: dev.console } });
+  assert.match(dev.ottla(["schemas", "compatibility", "open-value"]), /BACKWARD/);
+
   // The token of one session is worthless in another.
   const form = { token: await alice.locator("#change [name=token]").inputValue(), apply: "true", name: "borrowed" };
   const borrowed = await request(`${dev.console}/change/create-topic`, { form, headers: { ...(await cookieOf(admin)), origin: dev.console } });
@@ -97,7 +106,7 @@ test("a user sees and changes only what the cluster allows, whoever else is logg
   const old = await cookieOf(admin);
   // The page asks for the login again if the coordinators are slow.
   await until(async () => (await request(`${dev.console}/coordinators/tree?path=/brokers/topics`, { headers: old })).text.includes("topics%2Fhidden"));
-  await admin.push("Log out");
+  await admin.push("Sign out");
   await admin.waitForURL("**/login");
   assert.equal((await request(`${dev.console}/topics`, { headers: old })).status, 303);
 });
@@ -110,7 +119,7 @@ test("the password in the client properties is not lent to visitors", async () =
   await page.shows("Busiest topics");
   assert.ok((await page.context().cookies())[0].secure);
   await page.goto("/coordinators");
-  await page.shows("users of their own");
+  await page.shows("their own users");
   await page.goto("/change/create-topic");
   await page.shows("read-only");
   const token = await page.locator("#sidebar [name=token]").inputValue();

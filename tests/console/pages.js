@@ -21,6 +21,7 @@ const DETAILS = [
   ["/topics/orders", "9007199254740993"],
   ["/topics/orders?q=value.id>1", "offsets searched"],
   ["/topics/orders?order=live", "0 new records"],
+  ["/topics/orders?column=value.id&column=header.trace", "header.trace"],
   ["/topics/unused", "No records yet"],
   ["/topics/orders/partitions", "End offset"],
   ["/topics/orders/clients", "ottla-cli"],
@@ -40,6 +41,8 @@ const DETAILS = [
   ["/goto?q=ord", "orders"],
   ["/change/reset-offsets?group=billing", "groups reset billing"],
   ["/change/delete-topic?topic=orders", "to confirm"],
+  ["/change/empty-topic?topic=orders", "topics trim orders --before end"],
+  ["/change/set-compatibility?subject=orders-value&level=NONE", "can break consumers"],
 ];
 const WITH_DATA = [...SECTIONS.map(([path, , text]) => [path, text]), ...DETAILS];
 const [DESK, PHONE] = [{ width: 1280, height: 800 }, { width: 360, height: 740 }];

@@ -23,7 +23,7 @@ for (const [how, suffix] of [["leaves the prefix on", ""], ["strips the prefix",
     await page.push("Produce");
     await page.announces("Wrote offset 0 of orders-0");
 
-    await page.goto("/kafka/topics/orders?order=live");
+    await page.goto("/kafka/topics/orders?order=live&column=value.id");
     await page.shows("0 new records");
     dev.ottla(["produce", "orders"], "second\n");
     await page.locator("#records").getByText("second").click();
@@ -40,10 +40,10 @@ test("a login behind the proxy has a cookie for its path alone, and ends", { ski
   await page.goto("/kafka/groups");
   await page.locator("[name=user]").fill("alice");
   await page.locator("[name=password]").fill("alice's password");
-  await page.push("Log in");
+  await page.push("Sign in");
   await page.waitForURL("**/kafka/groups");
   assert.deepEqual((await page.context().cookies()).map((cookie) => cookie.path), ["/kafka"]);
-  await page.push("Log out");
+  await page.push("Sign out");
   await page.waitForURL("**/kafka/login*");
   assert.deepEqual([await page.context().cookies(), page.errors], [[], []]);
   await page.close();

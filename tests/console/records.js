@@ -1,6 +1,6 @@
 // What the console writes and exports has the bytes, the type and the partition of what it has read.
 const { after, afterEach, before, test } = require("node:test");
-const { assert, avro, cleanUp, file, openPage, request, startDev, untilShown } = require("./harness");
+const { assert, avro, checkQuality, cleanUp, file, openPage, request, startDev, until, untilShown } = require("./harness");
 
 let dev, page;
 
@@ -79,4 +79,53 @@ test("keys are shown with a decoder of one's choice", async () => {
   await page.shows("1234567890123", "#records");
   await page.locator("#records tbody tr").first().click();
   await page.shows("1234567890123", "#panel");
+});
+
+test("fields become columns with all their digits, also in a search and the live tail", async () => {
+  const markup = "<img src=x onerror=alert(1)>";
+  const sale = (id) => `{"pad":"${"x".repeat(500)}","id":${id},"total":12345678901234567890.10,"${markup}":"${markup}"}`;
+  const produce = (id) => dev.ottla(["produce", "sales", "-H", "trace=abc"], sale(id));
+  const untilCells = (id) => until(async () => {
+    const cells = await page.locator("#records tbody tr:first-child .column").allInnerTexts();
+    return assert.deepEqual(cells, [id, "12345678901234567890.10", markup, "abc"]) ?? true;
+  });
+  produce("9007199254740993");
+  await untilShown(`${dev.console}/topics/sales`, "xxx");
+  await page.goto("/topics/sales?q=xxx");
+  await page.shows("1 hit");
+  await page.getByText("Columns", { exact: true }).click();
+  for (const name of ["value.id", "value.total", `value.${markup}`]) await page.getByLabel(name).check();
+  await checkQuality(page);
+  await page.getByLabel("Another field").fill("header.trace");
+  await page.push("Apply");
+  await untilCells("9007199254740993");
+  assert.equal(new URL(page.url()).searchParams.getAll("column").length, 4);
+
+  await page.getByLabel("Search records").fill("");
+  await page.keyboard.press("Enter");
+  await page.waitForURL((url) => !url.searchParams.has("q"));
+  await untilCells("9007199254740993");
+  await page.follow("Live");
+  await page.shows("0 new records");
+  produce("9007199254740995");
+  await untilCells("9007199254740995");
+
+  await page.getByText("Columns", { exact: true }).click();
+  await page.getByLabel("value.id").uncheck();
+  await page.push("Apply");
+  await until(async () => (await page.locator("th.column").count()) === 3);
+});
+
+test("a column shows a field that a schema decodes, and fits a phone", async () => {
+  dev.ottla(["schemas", "register", "bills-value", "-"], avro({ name: "id", type: "long" }));
+  dev.ottla(["produce", "bills", "--schema", "bills-value"], '{"id":9223372036854775807}');
+  await untilShown(`${dev.console}/topics/bills`, "9223372036854775807");
+  const phone = await openPage(dev.console, { viewport: { width: 390, height: 800 } });
+  await phone.goto("/topics/bills?column=value.id");
+  const cell = phone.locator("td.column");
+  assert.equal(await cell.innerText(), "9223372036854775807");
+  assert.ok(await cell.evaluate((it) => it.scrollWidth <= it.clientWidth && it.getBoundingClientRect().right <= innerWidth));
+  await phone.getByText("Columns", { exact: true }).click();
+  await checkQuality(phone);
+  await phone.close();
 });

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Tests the console in Chromium, with Playwright and axe-core.
-# usage: run.sh FOLDER [pages|tasks|records|safety|login|proxy|sso|kafka|connect|connect-workers]...
+# usage: run.sh FOLDER [pages|tasks|changes|records|safety|login|proxy|sso|kafka|connect|connect-workers]...
 #        run.sh FOLDER keycloak           sso with Keycloak, which needs a JDK (17 or later) with mvn
 #        run.sh FOLDER screenshots DIR    every page of `ottla dev --demo`, at three widths and in both themes
 # Needs chromium on the PATH (or $CHROMIUM), and node and npm, which downloads the rest into $SUITES_DIR.
@@ -22,7 +22,7 @@ if [ "${1:-}" = keycloak ]; then
         -Dartifact="org.keycloak:keycloak-quarkus-dist:$version:tar.gz"
     set -- sso
 fi
-[ $# -gt 0 ] || set -- pages tasks records safety login proxy sso kafka connect connect-workers
+[ $# -gt 0 ] || set -- pages tasks changes records safety login proxy sso kafka connect connect-workers
 status=0
 for part in "$@"; do node --test-reporter=spec "$here/$part.js" || status=1; done
 exit $status

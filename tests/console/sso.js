@@ -88,7 +88,7 @@ async function enterPassword(page, name) {
 
 async function logIn(page, name, url) {
   await page.goto(url);
-  await page.follow("Log in");
+  await page.follow("Sign in");
   await enterPassword(page, name);
   await page.shows(name, "#sidebar");
 }
@@ -128,11 +128,11 @@ browse("a live tail goes on while its tokens are refreshed", async (page) => {
 browse("a logout ends the session, and offers to end the provider's", async (page) => {
   await logIn(page, "alice", "/topics");
   const [{ name, value }] = await page.context().cookies(main.url);
-  await page.push("Log out");
-  await page.shows("You have logged out", "body");
+  await page.push("Sign out");
+  await page.shows("You have signed out", "body");
   await checkQuality(page);
   assert.equal((await request(`${main.direct}/topics`, { headers: { cookie: `${name}=${value}` } })).status, 303);
-  await page.follow("Log out of the identity provider too");
+  await page.follow("Sign out of the identity provider too");
   await provider.confirmLogout(page);
   await page.shows("You are logged out", "body");
   await logIn(page, "bob", "/topics");
@@ -143,7 +143,7 @@ browse("a disabled user loses the session, and gets no new one", async (page) =>
   await provider.disable("carol");
   await page.waitForURL("**/login?*");
   await page.context().clearCookies();
-  await page.follow("Log in");
+  await page.follow("Sign in");
   await enterPassword(page, "carol");
   await page.shows("Account is disabled", "body");
 });
@@ -152,7 +152,7 @@ browse("it works behind a proxy under a path", async (page) => {
   await logIn(page, "dave", `${proxy}/kafka/groups`);
   assert.equal(page.url(), `${proxy}/kafka/groups`);
   assert.deepEqual((await page.context().cookies(`${proxy}/kafka/`)).map((it) => it.path), ["/kafka"]);
-  await page.push("Log out");
+  await page.push("Sign out");
   await page.waitForURL("**/kafka/login*");
   assert.deepEqual(await page.context().cookies(`${proxy}/kafka/`), []);
 }, { skip: !NGINX && "no nginx" });
@@ -210,6 +210,6 @@ test("without the provider's CA, a person, a service and a broker each learn the
 });
 
 test("no log has a token or the client's secret", () => {
-  assert.match(logs[0].log, /logged in/);
+  assert.match(logs[0].log, /signed in/);
   for (const { log } of logs) assert.ok(!/eyJ[\w-]+\.eyJ/.test(log) && !log.includes(SECRET), log);
 });

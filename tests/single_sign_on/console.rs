@@ -161,7 +161,7 @@ async fn a_response_counts_once_and_only_in_the_browser_that_began_the_login() {
     assert_fails("403", "oidc.client.secret");
     site.provider.state.lock().failure = Some((500, "echo"));
     assert_fails("503", "is unavailable");
-    assert_says(console.output(), "a login failed");
+    assert_says(console.output(), "a sign-in failed");
     site.provider.assert_no_secret_in(&console.output());
 }
 

@@ -4,6 +4,7 @@
 
 mod connector;
 mod definition;
+mod edit;
 mod error;
 mod lag;
 mod secrets;
@@ -29,6 +30,7 @@ use crate::registry::Login;
 pub use connector::{Connector, ConnectorTask, RunState};
 use connector::{Expanded, StatusAnswer};
 pub use definition::ConnectorDefinition;
+pub use edit::{ConfigDifference, EditedConfig, StoredConfig};
 pub use error::ConnectError;
 pub use lag::{SinkLag, sink_lags};
 pub use secrets::HIDDEN;
@@ -64,6 +66,15 @@ pub struct ConnectClient {
 
 fn path(name: &str, rest: &str) -> String {
     format!("/connectors/{}{rest}", encode_segment(name))
+}
+
+fn change_path(name: &str, rest: &str) -> String {
+    let mut path = path(name, rest);
+    if name.contains(UNSAFE_IN_NAMES) {
+        path.push(if rest.contains('?') { '&' } else { '?' });
+        path.push_str(NOT_FORWARDED);
+    }
+    path
 }
 
 impl ConnectClient {
@@ -170,6 +181,20 @@ impl ConnectClient {
         self.transport.send(Method::POST, "/connectors", Some(body), &secrets).await.map(drop)
     }
 
+    pub async fn stored_config(&self, name: &str) -> Result<StoredConfig, ConnectError> {
+        let stored = self.one(name).await?.stored_config(name);
+        stored.ok_or_else(|| ConnectError::UnknownConnector(name.to_owned()))
+    }
+
+    /// The worker validates the config, stores it, and restarts the connector.
+    pub async fn update(&self, edited: &EditedConfig) -> Result<(), ConnectError> {
+        let StoredConfig { name, config, nulls } = &edited.new;
+        let entries = config.iter().map(|(key, it)| (key, (!nulls.contains(key)).then_some(it)));
+        let body = json!(entries.collect::<BTreeMap<_, _>>());
+        let path = change_path(name, "/config");
+        self.transport.send(Method::PUT, &path, Some(body), &Secrets::of(config)).await.map(drop)
+    }
+
     /// Reads the config first, to know which secrets an error may repeat.
     async fn change(&self, method: Method, name: &str, rest: &str) -> Result<Bytes, ConnectError> {
         self.change_found(&self.one(name).await?, method, name, rest).await
@@ -182,13 +207,8 @@ impl ConnectClient {
         name: &str,
         rest: &str,
     ) -> Result<Bytes, ConnectError> {
-        let mut path = path(name, rest);
-        if name.contains(UNSAFE_IN_NAMES) {
-            path.push(if rest.contains('?') { '&' } else { '?' });
-            path.push_str(NOT_FORWARDED);
-        }
         let secrets = found.secrets().unwrap_or_default();
-        Ok(self.transport.send(method, &path, None, &secrets).await?.body)
+        Ok(self.transport.send(method, &change_path(name, rest), None, &secrets).await?.body)
     }
 
     /// Like the other changes, it returns when the worker has accepted it. The tasks follow.

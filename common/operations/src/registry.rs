@@ -20,7 +20,7 @@ use ottla_common::tls::ConnectorOptions;
 pub use ottla_search::framing::Part;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 pub use decoder::{Decoded, Decoder, Editable};
 pub(crate) use decoder::{Shaped, TableKey};
@@ -242,6 +242,22 @@ impl RegistryClient {
     ) -> Result<(), RegistryError> {
         let body = json!({ "compatibility": level.to_ascii_uppercase().replace('-', "_") });
         self.send::<Value>(Method::PUT, &config_path(subject), Some(body)).await.map(drop)
+    }
+
+    /// The names of a subject's own settings besides its compatibility level. `None` if the subject
+    /// has no config, and so inherits its level.
+    pub async fn own_settings(&self, subject: &str) -> Result<Option<Vec<String>>, RegistryError> {
+        let mut config: Map<String, Value> = match self.get(&config_path(Some(subject))).await {
+            Err(error) if error.is_not_found() => return Ok(None),
+            config => config?,
+        };
+        config.retain(|name, value| name != "compatibilityLevel" && !value.is_null());
+        Ok(Some(config.keys().cloned().collect()))
+    }
+
+    /// Deletes a subject's whole config, so that the default level applies again.
+    pub async fn delete_config(&self, subject: &str) -> Result<(), RegistryError> {
+        self.transport.send(Method::DELETE, &config_path(Some(subject)), None).await.map(drop)
     }
 }
 

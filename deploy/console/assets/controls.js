@@ -135,7 +135,7 @@ document.addEventListener("input", ({ target }) => {
 });
 
 document.addEventListener("change", ({ target }) => {
-  if (!target.closest("#query, [data-submit]") || target.type === "search") return;
+  if (!target.closest("#query, [data-submit]") || target.type === "search" || target.closest("#columns")) return;
   if (target.dataset.resets) target.form.elements[target.dataset.resets].disabled = true;
   target.form.requestSubmit();
 });
@@ -159,7 +159,9 @@ document.addEventListener("submit", async (event) => {
 // Keeps empty fields out of URLs.
 document.addEventListener("formdata", ({ target, formData }) => {
   if (target.id !== "query") return;
-  for (const [name, value] of [...formData]) if (!value) formData.delete(name);
+  const entries = [...formData];
+  for (const [name] of entries) formData.delete(name);
+  for (const [name, value] of entries) if (value) formData.append(name, value);
 }, true);
 
 addEventListener("pageshow", () => {

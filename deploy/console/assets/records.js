@@ -2,6 +2,7 @@
 // Streams searches and the live tail into the list of records, and opens a record in a panel.
 
 const TAIL_ROWS_MAX = 200;
+const OFFERED_COLUMNS_MAX = 200;
 
 // The server has escaped all text in it.
 function fragment(html) {
@@ -120,6 +121,18 @@ function rememberSearches(input) {
   });
 }
 
+// Adds the fields of the rows to the menu of columns. A search or a tail may have brought new ones.
+function offerColumns() {
+  const listed = new Set(all("#fields input").map((box) => box.value));
+  for (const name of all("#records [data-fields]").flatMap((row) => JSON.parse(row.dataset.fields))) {
+    if (listed.has(name) || listed.size >= OFFERED_COLUMNS_MAX) continue;
+    listed.add(name);
+    const label = Object.assign(document.createElement("label"), { className: "check" });
+    label.append(Object.assign(document.createElement("input"), { type: "checkbox", name: "column", value: name }), name);
+    one("#fields").append(label);
+  }
+}
+
 async function showHistogram(box) {
   const page = await load(box.dataset.url).catch(() => null);
   box.replaceChildren(...(page?.body.children ?? []));
@@ -130,5 +143,6 @@ onReady(() => {
   if (one("#histogram")) showHistogram(one("#histogram"));
   if (one("#stream")) startStream(one("#stream"));
   if (one("#query")) rememberSearches(one("#query [name=q]"));
+  one("#columns")?.addEventListener("toggle", offerColumns);
   if (one(".login")) sessionStorage.clear();
 });

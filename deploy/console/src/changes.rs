@@ -6,6 +6,7 @@
 
 mod access;
 mod connectors;
+mod empty_topic;
 mod form;
 mod groups;
 mod produce;
@@ -38,6 +39,7 @@ fn plan<'a>(visit: &'a Visit, kind: &str, form: &'a mut Form) -> BoxFuture<'a, O
     match kind {
         "create-topic" => topics::create(visit, form).boxed(),
         "delete-topic" => topics::delete(visit, form).boxed(),
+        "empty-topic" => empty_topic::empty(visit, form).boxed(),
         "add-partitions" => topics::add_partitions(visit, form).boxed(),
         "elect-leaders" => topics::elect_leaders(visit, form).boxed(),
         "restore-topic" => topics::restore(visit, form).boxed(),
@@ -49,8 +51,10 @@ fn plan<'a>(visit: &'a Visit, kind: &str, form: &'a mut Form) -> BoxFuture<'a, O
         "delete-group" => groups::delete(visit, form).boxed(),
         "abort-transaction" => groups::abort_transaction(visit, form).boxed(),
         "register-schema" => schemas::register(visit, form).boxed(),
+        "set-compatibility" => schemas::set_compatibility(visit, form).boxed(),
         "delete-subject" => schemas::delete(visit, form).boxed(),
         "create-connector" => connectors::create(visit, form).boxed(),
+        "edit-connector" => connectors::edit(visit, form).boxed(),
         "pause-connector" => connectors::pause(visit, form).boxed(),
         "resume-connector" => connectors::resume(visit, form).boxed(),
         "restart-connector" => connectors::restart(visit, form).boxed(),
@@ -112,8 +116,13 @@ async fn apply(visit: &Visit, form: &Form, plan: Outcome<Plan>) -> Outcome<Strin
     form.check_confirmation()?;
     // A task, so that closing the page does not stop a change halfway.
     let done = ottla_common::tasks::spawn(plan.run).await;
-    let done = done.map_err(|error| Failure::unavailable(&error.to_string()))??;
+    let done = done.map_err(|error| Failure::unavailable(&error.to_string()))?;
     let user = visit.viewer.login.as_ref().map_or("", |login| &login.user);
+    // A change that fails may have been made in part.
+    let done = done.inspect_err(|failure| {
+        let (change, reason) = (ui::message(&form.title), ui::message(&failure.message));
+        tracing::warn!(user, peer = %visit.request.peer, change, reason, "a change failed");
+    })?;
     tracing::info!(user, peer = %visit.request.peer, "{}", ui::message(&done.message));
     visit.viewer.refresh().await;
     let number = visit.viewer.add_notice(done.message).to_string();

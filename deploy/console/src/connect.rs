@@ -63,16 +63,16 @@ pub(crate) async fn authorize(
     };
     let cluster = admin.cluster().send_to_any(&request).await?;
     if cluster.error_code != 0 {
-        return Err(Failure::unavailable("the brokers do not say which rights you have"));
+        return Err(Failure::unavailable("the brokers do not report your permissions"));
     }
     // Brokers without ACLs report all operations.
     let may = |it: AclOperation| cluster.cluster_authorized_operations & (1 << it.code()) != 0;
     if !may(AclOperation::Describe) || !may(AclOperation::DescribeConfigs) {
-        let reason = "seeing connectors takes Describe and DescribeConfigs on the cluster";
+        let reason = "viewing connectors requires Describe and DescribeConfigs on the cluster";
         return Err(Failure::new(FailureKind::Denied, reason));
     }
     if access == ConnectAccess::Change && !may(AclOperation::Alter) {
-        let reason = "changing connectors takes Alter on the cluster";
+        let reason = "changing connectors requires Alter on the cluster";
         return Err(Failure::new(FailureKind::Denied, reason));
     }
     let of_worker = client.cluster_id().await?;

@@ -34,6 +34,13 @@ pub(crate) const EXPLAIN_EVERY_MS: u64 = 10_000;
 pub(crate) const PAGE_ROWS: usize = 50;
 /// The characters of a value in a list of records.
 pub(crate) const ROW_CHARACTERS_MAX: usize = 400;
+/// The fields that a list of records shows as columns. Each is looked up in every row.
+pub(crate) const COLUMNS_MAX: usize = 12;
+/// The elements of an array in one cell.
+pub(crate) const COLUMN_VALUES_MAX: usize = 10;
+/// The names of the fields that one row offers as columns. They are sent with the row.
+pub(crate) const OFFERED_COLUMNS_MAX: usize = 60;
+pub(crate) const COLUMN_NAME_BYTES_MAX: usize = 120;
 /// The bytes of a key, a value or a znode that a page shows. A download has all.
 pub(crate) const SHOWN_BYTES_MAX: usize = 256 << 10;
 pub(crate) const HEX_BYTES_MAX: usize = 4 << 10;

@@ -213,7 +213,7 @@ fn of_group(group: &GroupRow, snapshot: &Snapshot) -> Option<Problem> {
         // A group that was abandoned together with its topics harms nobody.
         group.behind_ms?;
         let sentence = |_| format!("Group {id} has no members, and lags by {}.", count(lag));
-        return suspect(oldest.moved_at_ms, "Nobody consumes", &sentence);
+        return suspect(oldest.moved_at_ms, "No active consumers", &sentence);
     }
     let stuck = |age| format!("Group {id} has not advanced in {} for {age}.", oldest.partition);
     let found = suspect(oldest.moved_at_ms, "Stuck", &stuck).or_else(|| {

@@ -1,5 +1,6 @@
 //! Records for people: decoded, as rows of a list, as streams of rows, and as files.
 
+mod columns;
 pub(crate) mod export;
 pub(crate) mod histogram;
 pub(crate) mod query;
@@ -16,6 +17,7 @@ use crate::limits::{ROW_CHARACTERS_MAX, SHOWN_BYTES_MAX};
 use crate::ui::json::{coloured, marked};
 use crate::visit::Visit;
 use crate::{links, text, ui};
+use columns::Fields;
 
 const ROW_HEX_BYTES_MAX: usize = 24;
 /// How much of a row stands before a hit that would otherwise be out of sight.
@@ -169,8 +171,9 @@ pub(crate) async fn row(
     let value = Content::chosen(visit, decoder, topic, record, Part::Value).await;
     let encodings = ["keys", "values"].map(|name| (name, visit.parameter(name)));
     let url = links::with(&links::record(topic, *partition, record.offset), &encodings);
+    let fields = Fields::new(record, &key, &value);
     html! {
-        tr {
+        tr data-fields=(fields.names()) {
             td { a href=(url) data-panel {
                 @if record.timestamp < 0 { "no time" } @else {
                     (ui::time(record.timestamp, "exact"))
@@ -179,6 +182,7 @@ pub(crate) async fn row(
             td.num { (partition) }
             td.num { (record.offset) }
             td.data.key { (key.line(words)) }
+            @for column in query::columns(visit) { (fields.cell(column, words)) }
             td.data.value { (value.line(words)) }
             td.num.faint { (text::size(size_bytes(record) as f64)) }
         }

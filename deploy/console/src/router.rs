@@ -243,7 +243,8 @@ impl Router {
 
     async fn open_session(&self, user: &str, password: &str) -> Outcome<Arc<Session>> {
         let template = self.options.cluster.client.security.sasl.clone();
-        let template = template.ok_or_else(|| Failure::unavailable("the cluster has no logins"))?;
+        let template = template
+            .ok_or_else(|| Failure::unavailable("the cluster does not use authentication"))?;
         let login = SaslLogin {
             user: user.to_owned(),
             password: Secret::new(password.to_owned()),
@@ -289,7 +290,7 @@ impl Router {
                     let (user, peer) = (login.user.clone(), request.peer);
                     let refusal = sign_on::token_refusal(&login).await;
                     let session = self.admit(login, &refusal).await?;
-                    tracing::info!(user, subject, %peer, "logged in");
+                    tracing::info!(user, subject, %peer, "signed in");
                     Outcome::Ok(self.set_cookie(request, &session.id))
                 };
                 pages.finish(request, opened.await)
@@ -309,7 +310,7 @@ impl Router {
                 }
                 Err(Failure { message, .. }) => {
                     let (user, peer) = (ui::message(user), request.peer);
-                    tracing::warn!(user, %peer, reason = message, "a login failed");
+                    tracing::warn!(user, %peer, reason = message, "a sign-in failed");
                     refusal = Some(message);
                 }
             }
@@ -319,8 +320,8 @@ impl Router {
             main.login {
                 div.brand { (frame::brand()) }
                 form.card method="post" action=(request.target) {
-                    h1 { "Log in" }
-                    p.faint { "With your user of the cluster at " (ui::name(cluster)) "." }
+                    h1 { "Sign in" }
+                    p.faint { "Use your credentials for the cluster at " (ui::name(cluster)) "." }
                     @if let Some(refusal) = &refusal {
                         div role="alert" { (ui::note(Tone::Bad, refusal)) }
                     }
@@ -335,12 +336,12 @@ impl Router {
                         input type="password" name="password" required
                             autocomplete="current-password";
                     }
-                    button.button.primary { "Log in" }
+                    button.button.primary { "Sign in" }
                 }
             }
         };
         let status = if refusal.is_some() { StatusCode::FORBIDDEN } else { StatusCode::OK };
-        markup(status, frame::document("Log in", body))
+        markup(status, frame::document("Sign in", body))
     }
 }
 

@@ -23,7 +23,7 @@ use crate::ui::{self, Tone, frame};
 use attempts::Attempts;
 
 const HTML: &str = "text/html; charset=utf-8";
-const TOKEN_REFUSED: &str = "the identity provider has logged you in, but the brokers refuse its \
+const TOKEN_REFUSED: &str = "the identity provider has signed you in, but the brokers refuse its \
     access token; their log names the reason";
 
 pub(crate) struct SignOnPages {
@@ -51,9 +51,9 @@ impl SignOnPages {
         let notes = html! {
             @if has_left {
                 p {
-                    "You have logged out of the console. "
+                    "You have signed out of the console. "
                     @if let Some(url) = self.provider.logout_url() {
-                        a href=(url) { "Log out of the identity provider too" }
+                        a href=(url) { "Sign out of the identity provider too" }
                     }
                 }
             }
@@ -86,10 +86,12 @@ impl SignOnPages {
         let refused = |reason| Failure::new(FailureKind::Denied, reason);
         let Some((cookie, code_request)) = attempt.filter(|it| it.1.is_answered_by(response))
         else {
-            return Err(refused("this is not the latest login that this browser began; try again"));
+            return Err(refused(
+                "this is not the latest sign-in that this browser began; try again",
+            ));
         };
         if !self.attempts.spend(cookie, &code_request, monotonic_ms()) {
-            return Err(refused("this login has expired, or was used before; try again"));
+            return Err(refused("this sign-in has expired, or was used before; try again"));
         }
         let is_exchanged = response.iter().all(|(name, _)| name != "error");
         let tokens = self.provider.redeem(&code_request, response).await;
@@ -109,15 +111,15 @@ impl SignOnPages {
         // A redirect would still count as coming from the provider's site, and the browser would
         // leave out the session's cookie.
         let prefix = Prefix::of(request).unwrap_or_default();
-        let body = html! { h1 { "Logged in" } a.button.primary href=(next) { "Continue" } };
-        card(StatusCode::OK, "Logged in", body)
+        let body = html! { h1 { "Signed in" } a.button.primary href=(next) { "Continue" } };
+        card(StatusCode::OK, "Signed in", body)
             .with_header("refresh", &format!("0; url={}{next}", prefix.as_str()))
             .with_header("set-cookie", &session_cookie)
             .with_header("set-cookie", &self.set_cookie(request, "", 0))
     }
 
     fn failed(&self, request: &HttpRequest, next: &str, failure: &Failure) -> HttpResponse {
-        tracing::warn!(peer = %request.peer, reason = failure.message, "a login failed");
+        tracing::warn!(peer = %request.peer, reason = failure.message, "a sign-in failed");
         let status = match failure.kind {
             FailureKind::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
             _ => StatusCode::FORBIDDEN,
@@ -129,13 +131,13 @@ impl SignOnPages {
     fn login_page(&self, status: StatusCode, next: &str, notes: Markup) -> HttpResponse {
         let issuer = self.provider.issuer();
         let body = html! {
-            h1 { "Log in" }
+            h1 { "Sign in" }
             p.faint { "With your account at " (issuer.split('/').nth(2).unwrap_or(issuer)) "." }
             (notes)
             // A link, since the content security policy lets no form lead to another site.
-            a.button.primary href=(links::with("/login/start", &[("next", next)])) { "Log in" }
+            a.button.primary href=(links::with("/login/start", &[("next", next)])) { "Sign in" }
         };
-        card(status, "Log in", body)
+        card(status, "Sign in", body)
     }
 
     /// `Lax`, because it must come along when the provider sends the browser back.
@@ -157,7 +159,7 @@ fn without_quote(error: OidcError) -> Failure {
         }
         _ => return error.into(),
     };
-    tracing::warn!("cannot exchange the code of a login: {error}");
+    tracing::warn!("cannot exchange the code of a sign-in: {error}");
     Failure::new(kind, &format!("{cause}; the console's log has the details"))
 }
 

@@ -128,6 +128,15 @@ impl CommandLine {
     }
 }
 
+/// The records in a range of offsets. Compaction and transaction markers leave fewer.
+pub(crate) fn records_at_most(offsets: i64) -> String {
+    match offsets {
+        0 => "no records".to_owned(),
+        1 => "at most 1 record".to_owned(),
+        _ => format!("at most {} records", count(offsets)),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

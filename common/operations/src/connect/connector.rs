@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::Config;
+use super::edit::StoredConfig;
 use super::lag::Subscription;
 use super::secrets::{Secrets, cut, shown_config};
 
@@ -80,6 +81,12 @@ impl Expanded {
     fn config(&self) -> Option<Config> {
         let entries = self.info.as_ref()?.config.iter();
         Some(entries.map(|(key, value)| (key.clone(), value.clone().unwrap_or_default())).collect())
+    }
+
+    pub(super) fn stored_config(&self, name: &str) -> Option<StoredConfig> {
+        let nulls = self.info.as_ref()?.config.iter().filter(|(_, value)| value.is_none());
+        let nulls = nulls.map(|(key, _)| key.clone()).collect();
+        Some(StoredConfig { name: name.to_owned(), config: self.config()?, nulls })
     }
 
     pub(super) fn is_stopped(&self) -> bool {

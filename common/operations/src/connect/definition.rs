@@ -12,7 +12,7 @@ use super::{Config, UNSAFE_IN_NAMES};
 /// A worker stores a config as one record.
 const TEXT_BYTES_MAX: usize = 1 << 20;
 
-const INITIAL_STATE: &str = "initial_state";
+pub(super) const INITIAL_STATE: &str = "initial_state";
 
 /// What the worker and `ottla connectors describe --json` print beside the name and the config.
 const REPORTED_FIELDS: [&str; 9] =
@@ -28,21 +28,26 @@ pub struct ConnectorDefinition {
 impl ConnectorDefinition {
     /// `origin` names the text in errors. A `name` replaces the one in the text.
     pub fn parse(origin: &str, text: &str, name: Option<&str>) -> Result<Self, String> {
-        if text.len() > TEXT_BYTES_MAX {
-            return Err(format!("{origin}: a config has at most {TEXT_BYTES_MAX} bytes"));
-        }
         let in_origin = |reason: String| format!("{origin}: {reason}");
-        let text = text.trim_start_matches('\u{feff}');
-        let mut definition = match text.trim_start().starts_with(['{', '[']) {
-            true => Self::of_json(text).map_err(in_origin)?,
-            false => Self::of_properties(origin, text)?,
-        };
+        let mut definition = Self::read(origin, text)?;
         // As the worker does.
         let name = name.unwrap_or(definition.name()).trim_matches(|c| c <= ' ').to_owned();
         definition.config.insert("name".to_owned(), name);
         definition.take_initial_state().map_err(in_origin)?;
         definition.check().map_err(in_origin)?;
         Ok(definition)
+    }
+
+    /// Checks only the syntax.
+    pub(super) fn read(origin: &str, text: &str) -> Result<Self, String> {
+        if text.len() > TEXT_BYTES_MAX {
+            return Err(format!("{origin}: a config has at most {TEXT_BYTES_MAX} bytes"));
+        }
+        let text = text.trim_start_matches('\u{feff}');
+        if text.trim_start().starts_with(['{', '[']) {
+            return Self::of_json(text).map_err(|reason| format!("{origin}: {reason}"));
+        }
+        Self::of_properties(origin, text)
     }
 
     fn of_properties(origin: &str, text: &str) -> Result<Self, String> {
@@ -103,11 +108,6 @@ impl ConnectorDefinition {
     }
 
     fn check(&self) -> Result<(), String> {
-        // Other tools hide secrets behind asterisks. As MaskField's replacement they are valid.
-        let is_masked = |key: &str, value: &str| {
-            let is_stars = value.len() >= 4 && value.chars().all(|c| c == '*');
-            value.contains(HIDDEN) || (is_stars && !key.ends_with(".replacement"))
-        };
         let masked = self.config.iter().filter(|(key, value)| is_masked(key, value));
         let masked: Vec<String> = masked.map(|(key, _)| format!("{key:?}")).collect();
         if !masked.is_empty() {
@@ -149,6 +149,12 @@ impl ConnectorDefinition {
     pub fn shown_config(&self) -> BTreeMap<String, String> {
         shown_config(&self.config)
     }
+}
+
+/// Other tools hide secrets behind asterisks. As MaskField's replacement they are valid.
+pub(super) fn is_masked(key: &str, value: &str) -> bool {
+    let is_stars = value.len() >= 4 && value.chars().all(|c| c == '*');
+    value.contains(HIDDEN) || (is_stars && !key.ends_with(".replacement"))
 }
 
 /// `text` is the JSON that has these fields.

@@ -43,6 +43,15 @@ fn has_secret_word(key: &str) -> bool {
     SECRET_WORDS.split(' ').any(|word| key.contains(word))
 }
 
+/// Whether a key looks as if it decides where a connector connects to.
+pub(super) fn names_server(key: &str) -> bool {
+    let key = key.to_ascii_lowercase();
+    let last = key.rsplit(['.', '_', '-']).next().unwrap_or_default();
+    let hosts = ["host", "hostname", "hosts", "port", "server", "servers"];
+    key.ends_with("connection.string")
+        || ADDRESS_WORDS.split(' ').chain(hosts).any(|word| word == last)
+}
+
 fn is_boolean(value: &str) -> bool {
     value.eq_ignore_ascii_case("true") || value.eq_ignore_ascii_case("false")
 }

@@ -156,7 +156,7 @@ impl Cause {
 
     fn words(self) -> (&'static str, &'static str) {
         match self {
-            Self::NobodyConsumes => ("nobody_consumes", "Nobody consumes"),
+            Self::NobodyConsumes => ("nobody_consumes", "No active consumers"),
             Self::TooSlow => ("too_slow", "Consumers too slow"),
             Self::PollInterval => ("poll_interval", "Poll interval exceeded"),
             Self::Rebalances => ("rebalances", "Rebalances"),

@@ -51,12 +51,12 @@ pub(super) async fn delete_user(visit: &Visit, form: &mut Form) -> Outcome<Plan>
     let found = found.ok_or_else(|| Failure::not_found(&format!("there is no user {name}")))?;
     let mechanisms: Vec<ScramMechanism> = found.into_keys().collect();
     form.begin(&format!("Delete user {name}"), "Delete user", "/users");
-    form.note("Its clients can no longer log in. Its ACLs and quotas stay.");
-    form.note("It loses the rights of its roles.");
+    form.note("Its clients can no longer authenticate. Its ACLs and quotas stay.");
+    form.note("It loses the permissions of its roles.");
     form.confirm(&name);
     let effects = mechanisms.iter().map(|it| effect(&name, it.name(), "deleted")).collect();
     let is_own = visit.viewer.login.as_ref().is_some_and(|login| login.user == name);
-    let warning = is_own.then(|| "This is the user that you are logged in as.".to_owned());
+    let warning = is_own.then(|| "This is the user that you are signed in as.".to_owned());
     let command = visit.command("users delete").argument(&name).text();
     let run = async move {
         for mechanism in mechanisms {

@@ -1,11 +1,14 @@
-//! Changes of Kafka Connect's connectors. No form is ever filled with a connector's config.
+//! Changes of Kafka Connect's connectors. No form is ever filled with a stored secret.
 
 use futures_util::FutureExt;
-use ottla_operations::connect::{ConnectClient, Connector, ConnectorDefinition, RestartScope};
+use ottla_common::http_client::encode_segment;
+use ottla_operations::connect::{
+    ConnectClient, Connector, ConnectorDefinition, HIDDEN, RestartScope,
+};
 
 use super::form::{Done, Form, Plan, effect, field};
 use crate::connect::ConnectAccess;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, FailureKind, Outcome};
 use crate::links;
 use crate::pages::connect_worker;
 use crate::text::{CommandLine, count_of};
@@ -29,7 +32,7 @@ fn done(verb: &str, name: &str) -> Done {
 pub(super) async fn create(visit: &Visit, form: &mut Form) -> Outcome<Plan> {
     let client = connect_worker(visit, ConnectAccess::Change).await?;
     form.begin("Create a connector", "Create", "/connectors");
-    let hint = "JSON as Connect’s REST API takes it, or properties. It has the connector’s name.";
+    let hint = "JSON as for Connect’s REST API, or properties. Include the connector’s name.";
     let text = form.area(field("config", "Config").required().hint(hint), 16);
     form.complete()?;
     let definition = ConnectorDefinition::parse("config", &text, None)?;
@@ -45,6 +48,47 @@ pub(super) async fn create(visit: &Visit, form: &mut Form) -> Outcome<Plan> {
         Ok(done("Created", definition.name()))
     };
     Ok(Plan { effects, warning, command, run: run.boxed() })
+}
+
+pub(super) async fn edit(visit: &Visit, form: &mut Form) -> Outcome<Plan> {
+    let client = connect_worker(visit, ConnectAccess::Change).await?;
+    let name = visit.parameter("connector").to_owned();
+    let stored = client.stored_config(&name).await?;
+    form.begin(&format!("Edit connector {name}"), "Save", &links::connector(&name));
+    let masked = stored.masked_json();
+    let is_outdated = form.is_outdated(&masked);
+    let hint = "Leave a value with [hidden] as it is to keep it, or replace the whole value.";
+    let text =
+        form.area(field("config", "Config").starting_with(&masked).required().hint(hint), 16);
+    form.complete()?;
+    let edited = stored.edit(&text)?;
+    if edited.differences.is_empty() {
+        return Err(Failure::new(FailureKind::Incomplete, "the config is unchanged"));
+    }
+    let effects = edited.differences.iter().map(|difference| {
+        let before = difference.before.as_deref().unwrap_or_default();
+        effect(&difference.key, before, difference.after.as_deref().unwrap_or("removed"))
+    });
+    let effects = effects.collect();
+    let mut warnings = edited.warnings.clone();
+    warnings.push("Saving restarts a running connector, so it may repeat records".to_owned());
+    if text.contains(HIDDEN) {
+        warnings.push(format!("For the command, FILE needs the real values in place of {HIDDEN}"));
+    }
+    // `ottla connectors` cannot change a config.
+    let url = format!("{}/connectors/{}/config", client.url(), encode_segment(&name));
+    let command = CommandLine::new("curl -X PUT --json @FILE".to_owned()).argument(&url).text();
+    let run = async move {
+        if is_outdated {
+            return Err(Failure::invalid(
+                "nothing was saved: the config was changed after you opened this form. Check the \
+                 list of changes, then save again",
+            ));
+        }
+        client.update(&edited).await?;
+        Ok(done("Updated", &name))
+    };
+    Ok(Plan { effects, warning: Some(warnings.join(". ") + "."), command, run: run.boxed() })
 }
 
 pub(super) async fn pause(visit: &Visit, form: &mut Form) -> Outcome<Plan> {

@@ -1,5 +1,7 @@
 //! The form of a change, and its plan. Declaring a field returns the field's value.
 
+use std::hash::{DefaultHasher, Hash, Hasher};
+
 use futures_util::future::BoxFuture;
 use maud::{Markup, html};
 use ottla_common::http::Parameters;
@@ -70,6 +72,7 @@ pub(super) struct Form {
 }
 
 const CONFIRM: &str = "confirm";
+const STATE: &str = "state";
 
 impl Form {
     pub(super) fn new(input: Parameters) -> Self {
@@ -164,6 +167,15 @@ impl Form {
         };
         self.fields.0 += &markup.0;
         is_on
+    }
+
+    /// Whether `state` differs from when the form was last rendered. It must contain no secret.
+    pub(super) fn is_outdated(&mut self, state: &str) -> bool {
+        let mut hasher = DefaultHasher::new();
+        state.hash(&mut hasher);
+        let digest = hasher.finish().to_string();
+        self.fields.0 += &html! { input type="hidden" name=(STATE) value=(digest); }.0;
+        self.input.get(STATE).is_some_and(|seen| seen != digest)
     }
 
     /// Asks for the name of what is deleted. A link cannot fill it in.

@@ -12,7 +12,7 @@ use ottla_protocol::error_code::ErrorCode;
 use super::form::{Done, Form, Plan, effect, field, number, pairs};
 use crate::failure::{Failure, Outcome};
 use crate::links;
-use crate::text::{count, count_of, size};
+use crate::text::{count_of, records_at_most, size};
 use crate::visit::Visit;
 
 pub(super) async fn create(visit: &Visit, form: &mut Form) -> Outcome<Plan> {
@@ -68,7 +68,7 @@ pub(super) async fn delete(visit: &Visit, form: &mut Form) -> Outcome<Plan> {
     });
     form.confirm(&name);
     let held =
-        format!("{}, {} offsets", count_of(topic.logs.len(), "partition"), count(topic.offsets));
+        format!("{}, {}", count_of(topic.logs.len(), "partition"), records_at_most(topic.offsets));
     let (effects, groups) = (vec![effect(&name, &held, "deleted")], topic.groups.len());
     let warning = (groups > 0).then(|| format!("It is read by {}.", count_of(groups, "group")));
     let command = visit.command("topics delete").argument(&name).text();

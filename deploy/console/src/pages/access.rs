@@ -37,7 +37,7 @@ pub(super) async fn users(visit: &Visit) -> Outcome<Page> {
     };
     let columns = [words("User").by("name"), words("Mechanisms"), unlabelled("Actions")];
     let create = visit.command("users set alice --generate").text();
-    let hint = "Users who log in with a password show here.";
+    let hint = "Users who authenticate with a password show here.";
     let body = html! {
         @if users.is_empty() {
             (ui::empty(Icon::User, "No users yet", hint, Some(&create)))
@@ -54,7 +54,7 @@ pub(super) async fn acls(visit: &Visit) -> Outcome<Page> {
     let mut acls = match visit.admin().await?.describe_acls(&AclFilter::default()).await {
         Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => {
             let hint = "The brokers have no authorizer, so every client may do everything. To try \
-                logins and ACLs:";
+                authentication and ACLs:";
             let command = Some("ottla dev --secure --dir secure-data");
             return Ok(Page::new("ACLs", ui::empty(Icon::Shield, "ACLs are off", hint, command)));
         }

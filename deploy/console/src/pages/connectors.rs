@@ -15,7 +15,7 @@ use crate::{links, text};
 /// The tasks of a connector tend to fail for one reason.
 const TRACES_MAX: usize = 10;
 
-/// The worker of the command line, if the visitor has the rights. No request can name another.
+/// The worker of the command line, if the visitor has permission. No request can name another.
 pub(crate) async fn worker(visit: &Visit, access: ConnectAccess) -> Outcome<ConnectClient> {
     let missing = || Failure::not_found("this console was started without --connect");
     let client = visit.options.connect.clone().ok_or_else(missing)?;
@@ -177,6 +177,7 @@ pub(super) async fn one(visit: &Visit, name: &str) -> Outcome<Page> {
     let change = |kind| links::change(kind, &[("connector", name)]);
     let actions = html! {
         (ui::action(visit, "button", "Delete", &change("delete-connector")))
+        (ui::action(visit, "button", "Edit config", &change("edit-connector")))
         @if matches!(connector.run.state.as_str(), "PAUSED" | "STOPPED") {
             (ui::action(visit, "button", "Resume", &change("resume-connector")))
         } @else { (ui::action(visit, "button", "Pause", &change("pause-connector"))) }
@@ -243,6 +244,6 @@ fn config(connector: &Connector) -> Markup {
             }
         }
     };
-    let aside = html! { span.faint { "What may be secret is hidden." } };
+    let aside = html! { span.faint { "Values that may be secret are hidden." } };
     ui::section("Config", aside, html! { dl.headers { (rows) } })
 }

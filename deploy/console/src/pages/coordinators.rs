@@ -45,7 +45,7 @@ fn login(visit: &Visit) -> Outcome<Option<CoordinatorLogin>> {
 fn login_page(visit: &Visit, failure: Option<&Failure>) -> Page {
     let body = html! {
         form.card.narrow method="post" action="/coordinators/login" {
-            p { "The coordinators have users of their own. Log in with one of theirs." }
+            p { "The coordinators have their own users. Sign in as one of them." }
             @if let Some(failure) = failure { (ui::note(Tone::Bad, &failure.message)) }
             input type="hidden" name="token" value=(visit.token);
             input type="hidden" name="next" value=(visit.request.target);
@@ -54,7 +54,7 @@ fn login_page(visit: &Visit, failure: Option<&Failure>) -> Page {
                 span { "Password" }
                 input type="password" name="password" required autocomplete="off";
             }
-            button.button.primary { "Log in" }
+            button.button.primary { "Sign in" }
         }
     };
     Page { is_still: true, ..Page::new("Coordinators", body) }

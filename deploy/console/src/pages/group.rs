@@ -90,7 +90,7 @@ fn offsets(visit: &Visit, group: &GroupRow, members: &[GroupMember]) -> Markup {
     let is_by_lag = listing.sort == "lag";
     let key = |index: usize| Some(if is_by_lag { positions[index].lag.unwrap_or(-1) } else { 0 });
     // A delayed record keeps the start offset of a share group still.
-    let still_tone = if is_queue { Tone::Neutral } else { Tone::Warning };
+    let stalled_tone = if is_queue { Tone::Neutral } else { Tone::Warning };
     let rows = html! {
         @for at in listing.select(positions.len(), &key)
             .into_iter().map(|index| &positions[index]) {
@@ -114,8 +114,8 @@ fn offsets(visit: &Visit, group: &GroupRow, members: &[GroupMember]) -> Markup {
                     }
                     @if waited_ms >= WAIT_SHOWN_FROM_MS {
                         (ui::status(
-                            still_tone,
-                            &format!("Still for {}", text::duration(waited_ms)),
+                            stalled_tone,
+                            &format!("Stalled for {}", text::duration(waited_ms)),
                         ))
                     } @else if at.lag == Some(0) {
                         (ui::status(Tone::Good, "Caught up"))

@@ -50,7 +50,7 @@ pub(super) async fn page(visit: &Visit) -> Outcome<Page> {
     };
     let columns = [words("Role").by("name"), words("Members"), unlabelled("Actions")];
     let create = visit.command("roles create analysts alice").text();
-    let hint = "A role gives its users and groups the same rights.";
+    let hint = "A role gives its users and groups the same permissions.";
     let body = html! {
         @if let Some(cause) = found.support.older_broker() { (ui::note(Tone::Bad, &cause)) }
         @if roles.is_empty() {

@@ -102,6 +102,7 @@ async fn subject_page(
     let versions = client.versions(subject, false).await?;
     let shown = client.version(subject, version).await?;
     let compatibility = client.compatibility(Some(subject)).await.ok();
+    let is_inherited = matches!(client.own_settings(subject).await, Ok(None));
     let previous = versions.iter().copied().filter(|it| *it < shown.version).max();
     let against = match visit.parameter("against") {
         "" => previous,
@@ -123,7 +124,7 @@ async fn subject_page(
             (ui::figure(
                 "Compatibility",
                 compatibility.as_deref().map_or_else(ui::unknown, ui::name),
-                "",
+                if is_inherited { "default" } else { "" },
             ))
             @if let Some(topic) = topic_of(visit, subject) {
                 (ui::figure(
@@ -163,6 +164,7 @@ async fn subject_page(
     let change = |kind| links::change(kind, &[("subject", subject)]);
     let actions = html! {
         (ui::action(visit, "button", "Delete", &change("delete-subject")))
+        (ui::action(visit, "button", "Set compatibility", &change("set-compatibility")))
         (ui::action(visit, "button primary", "New version", &change("register-schema")))
     };
     let badges = ui::tag(&shown.schema.schema_type);

@@ -42,11 +42,17 @@ pub(super) async fn page(visit: &Visit, name: &str, tab: &str) -> Outcome<Page> 
     let bucket = &visit.snapshot().bucket;
     let is_tiered = bucket.topics.get(name).is_some_and(|tiers| tiers.is_tiered);
     let remote = bucket.remote_bytes(name, topic.logs.len()).and_then(|it| i64::try_from(it).ok());
+    // Compaction and transaction markers leave offsets without records.
+    let bound = match (topic.offline, topic.offsets) {
+        (0, 0) => "",
+        (0, _) => "or fewer",
+        _ => "or fewer online",
+    };
     let body = html! {
         (super::overview::problems_of(visit, &subject))
         dl #figures .figures data-live {
             (ui::figure("Partitions", html! { (text::count(topic.logs.len() as i64)) }, &replicas))
-            (ui::figure("Offsets", html! { (text::count(topic.offsets)) }, ""))
+            (ui::figure("Records", html! { (text::count(topic.offsets)) }, bound))
             (ui::figure("Size", ui::size(topic.size_bytes), if is_tiered { "on disk" } else { "" }))
             @if is_tiered { (ui::figure("In the bucket", ui::size(remote), "")) }
             (ui::figure("Records in", ui::amount(topic.flow.records_in, text::rate), &bytes_in))
@@ -60,6 +66,7 @@ pub(super) async fn page(visit: &Visit, name: &str, tab: &str) -> Outcome<Page> 
         (ui::why_button(&subject))
         @if !topic.is_guarded() {
             (ui::action(visit, "button", "Delete", &change("delete-topic")))
+            (ui::action(visit, "button", "Empty", &change("empty-topic")))
             (ui::action(visit, "button primary", "Produce", &change("produce")))
         }
     };
@@ -146,7 +153,7 @@ fn partitions(visit: &Visit, topic: &TopicRow) -> Markup {
         words("Replicas"),
         digits("First offset"),
         digits("End offset"),
-        digits("Offsets").by("offsets"),
+        digits("Records (at most)").by("offsets"),
         digits("Size").by("size"),
         unlabelled("Share"),
     ];

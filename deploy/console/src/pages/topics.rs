@@ -78,7 +78,7 @@ pub(super) fn page(visit: &Visit) -> Outcome<Page> {
         digits("Partitions").by("partitions"),
         digits("Replicas").by("replicas"),
         digits("Groups").by("groups"),
-        digits("Offsets").by("offsets"),
+        digits("Records (at most)").by("offsets"),
         digits("Size").by("size"),
     ];
     columns.extend(snapshot.has_traffic.then_some(digits("Bytes in").by("bytes")));

@@ -99,7 +99,7 @@ pub(crate) async fn render(visit: &Visit, name: &str) -> Outcome<Markup> {
         }
         p {
             (ui::time(starts[0] - (places - starts.len()) as i64 * step_ms, "clock"))
-            span { "Offsets per " (duration(step_ms)) ". A bar selects its time." }
+            span { "Records per " (duration(step_ms)) ", at most. Click a bar to see them." }
             (ui::time(now_ms, "clock"))
         }
     })

@@ -8,12 +8,13 @@ use ottla_operations::search::{Filter, Order, Search, SearchOptions};
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::failure::{Failure, Outcome};
+use crate::limits::COLUMNS_MAX;
 use crate::visit::Visit;
 
 /// The parameters that select records and say how to show them; `cursor` continues a selection.
 pub(crate) const PARAMETERS: [&str; 6] = ["q", "order", "partition", "committed", "keys", "values"];
 
-const SESSION_ENDED: &str = "the session has ended; log in again";
+const SESSION_ENDED: &str = "the session has ended; sign in again";
 
 pub(crate) const ORDERS: [(&str, &str, Order); 3] = [
     ("", "Newest", Order::NewestFirst),
@@ -29,6 +30,17 @@ pub(crate) fn order(visit: &Visit) -> Order {
 /// `None` shows a part by its schema, or else by its looks.
 pub(crate) fn encoding(visit: &Visit, part: Part) -> Option<Encoding> {
     Encoding::from_name(visit.parameter(if part == Part::Key { "keys" } else { "values" }))
+}
+
+/// The fields to show as columns, without repeats.
+pub(crate) fn columns(visit: &Visit) -> Vec<&str> {
+    let mut columns = Vec::new();
+    for name in visit.request.query.all("column").into_iter().map(str::trim) {
+        if !name.is_empty() && !columns.contains(&name) && columns.len() < COLUMNS_MAX {
+            columns.push(name);
+        }
+    }
+    columns
 }
 
 pub(crate) fn options(visit: &Visit, topic: &str, limit: Option<u64>) -> Outcome<SearchOptions> {
@@ -78,7 +90,7 @@ pub(crate) fn stream_permits(visit: &Visit) -> Outcome<[OwnedSemaphorePermit; 2]
     }
 }
 
-/// Fails once the visitor has logged out, which also ends their streams.
+/// Fails once the visitor has signed out, which also ends their streams.
 pub(crate) fn check_session(visit: &Visit) -> Outcome<()> {
     match visit.session.as_ref().is_some_and(|session| session.has_ended()) {
         true => Err(Failure::unavailable(SESSION_ENDED)),
@@ -95,10 +107,11 @@ pub(crate) async fn session_end(visit: &Visit) -> Failure {
     Failure::unavailable(SESSION_ENDED)
 }
 
-/// The URL of `path` with the same selection of records, and further parameters.
+/// The URL of `path` with the same selection of records and columns, and further parameters.
 pub(crate) fn url(visit: &Visit, path: &str, more: &[(&str, &str)]) -> String {
     let kept = PARAMETERS.into_iter().filter(|key| more.iter().all(|(other, _)| other != key));
     let mut parameters: Vec<(&str, &str)> = kept.map(|key| (key, visit.parameter(key))).collect();
+    parameters.extend(columns(visit).into_iter().map(|name| ("column", name)));
     parameters.extend(more);
     crate::links::with(path, &parameters)
 }

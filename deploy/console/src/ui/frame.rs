@@ -160,7 +160,7 @@ fn sidebar(visit: &Visit, current: Option<&Section>) -> Markup {
                     span.user { (super::name(&login.user)) }
                     form method="post" action="/logout" {
                         input type="hidden" name="token" value=(visit.token);
-                        button.icon-button aria-label="Log out" title="Log out" { (Icon::Exit) }
+                        button.icon-button aria-label="Sign out" title="Sign out" { (Icon::Exit) }
                     }
                 } @else {
                     span.user.faint { "Version " (env!("CARGO_PKG_VERSION")) }
@@ -224,7 +224,7 @@ fn outage(visit: &Visit) -> Markup {
                     (Icon::Alert)
                     p {
                         @if visit.viewer.sign_on().is_some_and(|it| it.is_expired()) {
-                            b { "Your login cannot be renewed right now. " }
+                            b { "Your session cannot be renewed right now. " }
                         } @else {
                             b { "The cluster does not answer. " }
                         }

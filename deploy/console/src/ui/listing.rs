@@ -35,7 +35,8 @@ impl Column {
     }
 }
 
-fn boxed(label: &str, head: Markup, rows: Markup) -> Markup {
+/// A table whose head is not a fixed list of [`Column`]s.
+pub(crate) fn boxed(label: &str, head: Markup, rows: Markup) -> Markup {
     html! {
         div.table tabindex="0" role="group" aria-label=(label) {
             table { thead { tr { (head) } } tbody { (rows) } }

@@ -179,7 +179,7 @@ pub(super) fn nobody(evidence: &Evidence) -> Option<Finding> {
     let (sentence, next_step) = match group.members.is_empty() {
         _ if unread.is_empty() => return None,
         true => (
-            format!("Nobody consumes for {subject}: it has no members, and is {lag} behind."),
+            capital(&format!("{subject} has no active consumers, and is {lag} behind.")),
             "Start its consumers, or delete the group if it is no longer needed.",
         ),
         false => (

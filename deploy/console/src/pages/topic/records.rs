@@ -8,12 +8,12 @@ use ottla_operations::record_text::Encoding;
 use ottla_operations::search::{Order, SearchEvent};
 
 use crate::failure::{Failure, Outcome};
-use crate::limits::PAGE_ROWS;
+use crate::limits::{COLUMNS_MAX, PAGE_ROWS};
 use crate::links;
 use crate::records::{self, histogram, query, stream};
 use crate::snapshot::TopicRow;
 use crate::ui::icons::Icon;
-use crate::ui::listing::{digits, table, words};
+use crate::ui::listing::boxed;
 use crate::ui::{self, Tone};
 use crate::visit::Visit;
 
@@ -87,23 +87,26 @@ fn controls(visit: &Visit, topic: &TopicRow) -> Markup {
                     checked[visit.request.query.flag("committed")];
                 "Committed"
             }
-            (decoders(visit))
-            details.menu {
-                summary.button { "Syntax" }
-                dl.syntax {
-                    @for (example, meaning) in EXAMPLES {
-                        div {
-                            dt { button type="button" data-insert=(example) { (example) } }
-                            dd { (meaning) }
+            div.menus {
+                (column_menu(visit))
+                (decoders(visit))
+                details.menu {
+                    summary.button { "Syntax" }
+                    dl.syntax {
+                        @for (example, meaning) in EXAMPLES {
+                            div {
+                                dt { button type="button" data-insert=(example) { (example) } }
+                                dd { (meaning) }
+                            }
                         }
                     }
                 }
-            }
-            details.menu {
-                summary.button { (Icon::Download) "Export" }
-                div {
-                    a href=(export("jsonl")) { "All matches as JSON lines" }
-                    a href=(export("csv")) { "All matches as CSV" }
+                details.menu {
+                    summary.button { (Icon::Download) "Export" }
+                    div {
+                        a href=(export("jsonl")) { "All matches as JSON lines" }
+                        a href=(export("csv")) { "All matches as CSV" }
+                    }
                 }
             }
         }
@@ -134,16 +137,42 @@ fn decoders(visit: &Visit) -> Markup {
     }
 }
 
-fn list(rows: Markup, ending: Markup) -> Markup {
-    let columns = [
-        words("Time"),
-        digits("Partition"),
-        digits("Offset"),
-        words("Key"),
-        words("Value"),
-        digits("Size"),
-    ];
-    html! { div #records { (table("Records", &columns, rows)) } div #ending { (ending) } }
+/// The script adds the fields of the records that are shown.
+fn column_menu(visit: &Visit) -> Markup {
+    html! {
+        details #columns .menu {
+            summary.button { "Columns" }
+            div {
+                p.faint { "Show up to " (COLUMNS_MAX) " fields as columns." }
+                div #fields {
+                    @for name in query::columns(visit) {
+                        label.check {
+                            input type="checkbox" name="column" value=(name) checked;
+                            (ui::name(name))
+                        }
+                    }
+                }
+                div.actions {
+                    input name="column" aria-label="Another field" autocomplete="off"
+                        placeholder="Another field: value.a.b" spellcheck="false";
+                    button.button.primary { "Apply" }
+                }
+            }
+        }
+    }
+}
+
+fn list(visit: &Visit, rows: Markup, ending: Markup) -> Markup {
+    let head = html! {
+        th { "Time" }
+        th.num { "Partition" }
+        th.num { "Offset" }
+        th { "Key" }
+        @for name in query::columns(visit) { th.column { (ui::name(name)) } }
+        th { "Value" }
+        th.num { "Size" }
+    };
+    html! { div #records { (boxed("Records", head, rows)) } div #ending { (ending) } }
 }
 
 async fn results(visit: &Visit, topic: &TopicRow) -> Outcome<Markup> {
@@ -161,7 +190,7 @@ async fn results(visit: &Visit, topic: &TopicRow) -> Outcome<Markup> {
             }
             noscript { (ui::note(Tone::Warning, "Searches and the live tail need JavaScript.")) }
             div #warnings {}
-            (list(Markup::default(), Markup::default()))
+            (list(visit, Markup::default(), Markup::default()))
         });
     }
     let browsing = async {
@@ -187,7 +216,8 @@ async fn results(visit: &Visit, topic: &TopicRow) -> Outcome<Markup> {
             let hint = "Write one, or choose Live to wait for the first.";
             return Ok(ui::empty(Icon::Topic, "No records yet", hint, Some(&command)));
         }
-        Ok(html! { (warnings) (list(rows, stream::ending(visit, topic.name(), &search))) })
+        let ending = stream::ending(visit, topic.name(), &search);
+        Ok(html! { (warnings) (list(visit, rows, ending)) })
     };
     let timed_out = |_| Err(Failure::unavailable("the brokers did not send the records in time"));
     tokio::time::timeout(BROWSE_TIMEOUT, browsing).await.unwrap_or_else(timed_out)
