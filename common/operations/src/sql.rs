@@ -4,6 +4,7 @@
 
 mod column;
 mod numbers;
+mod plain_numbers;
 mod renames;
 mod rewrite;
 mod row;

@@ -145,6 +145,43 @@ def times_and_filters_narrow_a_stream_but_not_the_latest_values():
 
 
 @check
+def late_records_are_found_or_named():
+    hour_ms = 3_600_000
+    start_ms = int(must("sql", "select epoch_ms(now())").split()[-1]) - 72 * hour_ms
+    lines = (json.dumps({"value": '{"n": 1}', "timestamp_ms": start_ms + hour * hour_ms}) + "\n" for hour in [0, 1, 50, 2, 60])
+    must("produce", "late", "--input-format", "json", stdin="".join(lines))
+    end = f"@{start_ms + 3 * hour_ms}"
+    assert sql("select count(*) from late", "--until", end) == [("3",)]
+    for flags, offsets in ([], "3 1 0"), (["--oldest-first", "-n", "9"], "0 1 3"), (["-n", "9"], "1 0"):
+        done = ottla("search", "late", f"until:{end}", "--format", "%o ", *flags)
+        assert done.stdout.strip() == offsets and ("late records" in done.stderr) == ("3" not in offsets), done
+
+
+@check
+def a_flag_that_narrows_both_sides_of_a_join_is_named():
+    produce("buyers", [("ann", {"name": "Ann"})])
+    produce("sales", [("ann", {"total": 200})])
+    joined = "select name, total from sales s join buyers b on s._key = b._key"
+    done = ottla("sql", joined, "--filter", "value.total>100")
+    assert "--filter applies to each of the topics buyers, sales" in done.stderr, done
+    done = ottla("sql", joined, "--filter", "value.total>100", "--latest=buyers")
+    assert done.stdout.split() == ["name,total", "Ann,200"] and not done.stderr, done
+
+
+@check
+def plain_numbers_are_numbers():
+    produce("readings", [("a", "9.5"), ("b", " 100.25 "), ("c", "-3")])
+    assert sql("select max(_value), sum(_value) from readings") == [("100.25", "106.75")]
+    assert sql("select max(_value) from readings", "--value-encoding", "text") == [("9.5",)]
+    assert sql("select sum(_value) from readings", "--filter", "key:none") == [("",)]
+    produce("ids", [("a", "9007199254740993"), ("b", "0.5")])
+    assert sql("select max(_value) from ids") == [("9007199254740993.0",)]
+    produce("readings", [("d", "n/a")])
+    done = ottla("sql", "select count(*) from readings")
+    assert done.stdout.split()[-1] == "4" and "is not a number at offset 3 of readings-0" in done.stderr, done
+
+
+@check
 def results_go_to_files():
     produce("exported", [(f"k{n}", {"n": n}) for n in range(100)])
     for name in "out.parquet", "out.CSV", "out.json":

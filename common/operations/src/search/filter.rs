@@ -4,8 +4,8 @@ use ottla_search::FilterError;
 
 use ottla_client::units;
 
-/// How long after its timestamp a record may be appended and still be found with `until:`. Brokers
-/// by default refuse timestamps that are further ahead, so no record can end the range too early.
+/// How far beyond the time of `until:` a search that cannot read to the end looks for late records.
+/// Brokers by default refuse timestamps that are further ahead.
 const LATENESS_MAX_MS: i64 = 60 * 60 * 1000;
 
 /// The default matches every record.
@@ -37,7 +37,7 @@ impl Filter {
         Some(self.0.times().start).filter(|start| *start > i64::MIN).map(|start| start.max(0))
     }
 
-    /// The search ends at the first record with at least this timestamp.
+    /// Only late records can match after the first one with at least this timestamp.
     pub(super) fn until(&self) -> Option<i64> {
         self.0.times().end.checked_add(LATENESS_MAX_MS).map(|end| end.max(0))
     }

@@ -113,6 +113,12 @@ impl Lane {
         is_missed.then_some(Missed { partition: self.partition, offsets, cause })
     }
 
+    /// Whether the search ends before offsets that it was asked for, and may miss late records.
+    pub(super) fn ends_early(&self, located: &Located) -> bool {
+        let skipped_from = located.offsets.end.max(located.offsets.start).max(self.left.start);
+        skipped_from < self.left.end.min(located.end)
+    }
+
     /// Cuts what is left to `offsets`. The partition ends at `end`.
     pub(super) fn locate(&mut self, offsets: Range<i64>, end: i64) {
         self.left = self.left.start.max(offsets.start)..self.left.end.min(offsets.end);

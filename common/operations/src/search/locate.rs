@@ -23,7 +23,11 @@ pub(super) async fn locate(
     options: &SearchOptions,
     partitions: &[i32],
 ) -> BTreeMap<i32, Result<Located, ClientError>> {
-    let (since, until) = (options.filter.since(), options.filter.until());
+    // Timestamps need not rise with offsets, so a late record may stand anywhere. But a page of the
+    // newest hits cannot wait for a scan of all newer records, and a live search needs an end.
+    let is_page = options.order == Order::NewestFirst && options.limit.is_some();
+    let until = options.filter.until().filter(|_| is_page || options.order == Order::Live);
+    let since = options.filter.since();
     let ask_as = |timestamp: i64, isolation: Isolation| async move {
         let named = |partition: &i32| TopicPartition::new(options.topic.as_str(), *partition);
         let wanted: Vec<_> = partitions.iter().map(|it| (named(it), timestamp)).collect();
@@ -54,7 +58,8 @@ pub(super) async fn locate(
         let located = end.and_then(|end| {
             let end = end.unwrap_or(0);
             let high_watermark = high_watermarks.remove(&partition).transpose()?.flatten();
-            let offsets = bound(0)?.unwrap_or(end)..bound(1)?.unwrap_or(i64::MAX);
+            let beyond = bound(1)?.unwrap_or(i64::MAX);
+            let offsets = bound(0)?.unwrap_or(end)..if is_page { beyond } else { beyond.max(end) };
             Ok(Located { offsets, end, high_watermark: high_watermark.unwrap_or(end) })
         });
         (partition, located)

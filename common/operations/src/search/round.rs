@@ -20,6 +20,9 @@ use super::matching::Matching;
 use super::{HELD_BYTES_MAX, KEPT_HIT_BYTES_MAX, Order, PAUSE, REFRESH_INTERVAL, Search};
 use ottla_client::cluster::Isolation;
 
+const LATE_RECORDS: &str = "records that were written more than an hour after the time of until: \
+    were not searched; a search from the oldest record on finds such late records too";
+
 /// The responses of one round together, and a partition's part. A large batch may exceed both.
 const ROUND_BYTES_MAX: usize = 16 << 20;
 const PARTITION_BYTES_MAX: usize = 1 << 20;
@@ -95,7 +98,11 @@ impl Search {
             match (located, self.lanes.get_mut(index)) {
                 (Ok(located), Some(lane)) => {
                     self.missed.extend(lane.missed(&located));
+                    let ends_early = lane.ends_early(&located);
                     lane.locate(located.offsets, located.end);
+                    if ends_early {
+                        self.warn(LATE_RECORDS.to_owned());
+                    }
                 }
                 (Err(error), _) => self.fail(index, error)?,
                 (Ok(_), None) => {}

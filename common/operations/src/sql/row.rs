@@ -11,6 +11,7 @@ use std::borrow::Cow;
 use ottla_common::quantities::count_of;
 use ottla_protocol::records::Record;
 
+use super::plain_numbers::PlainNumbers;
 use super::rewrite::write_string;
 use super::scanner::ScanError;
 use super::types::Type;
@@ -43,6 +44,7 @@ pub(super) struct Rows<'a> {
     options: &'a TableOptions,
     line: Vec<u8>,
     pub values: Values,
+    pub plain_numbers: PlainNumbers,
     /// Whether a value was JSON or had a schema.
     pub has_values: bool,
     /// Whether a key surely had a schema, so that those in doubt have one too.
@@ -60,6 +62,7 @@ impl<'a> Rows<'a> {
             options,
             line: Vec::new(),
             values: Values::new(),
+            plain_numbers: PlainNumbers::default(),
             has_values: false,
             has_framed_key: false,
             doubtful_keys: None,
@@ -265,6 +268,9 @@ impl<'a> Rows<'a> {
     /// `reason` says why it has no fields.
     fn push_text(&mut self, place: Place, text: &str, reason: impl FnOnce() -> String) {
         note(&mut self.texts, place, reason);
+        if self.options.value_encoding.is_none() {
+            self.plain_numbers.observe(text, place);
+        }
         self.push_string(r#","t":"#, text);
     }
 }

@@ -60,6 +60,7 @@ impl Spool {
         warnings.extend(check_complete(&options, search.progress(), gaps)?);
         warnings.extend(missed(topic, search.missed()));
         let (has_framed_keys, has_own_values) = (rows.has_framed_key, rows.has_values);
+        let has_own_texts = rows.has_texts();
         let lenient = TableOptions { skips_undecodable: true, ..options.clone() };
         if !rows.has_values && !rows.has_texts() {
             rows = sample(&cluster, &lenient).await?;
@@ -74,12 +75,17 @@ impl Spool {
             warnings
                 .push(format!("{topic} has no values and no schema, so its fields are unknown"));
         }
+        let (text_type, of_texts) = rows.plain_numbers.decide(topic);
+        if has_own_texts && !has_own_values {
+            warnings.extend(of_texts);
+        }
         *room_bytes -= file.bytes;
         let has_type = rows.values.has_several_names() || options.has_type;
         let view = View {
             topic,
             path: &file.path,
             ty: rows.has_values.then_some(&decision.ty),
+            text_type: text_type.as_ref(),
             type_names: Some(rows.values.names())
                 .filter(|names| has_type && names.iter().any(Option::is_some))
                 .unwrap_or_default(),

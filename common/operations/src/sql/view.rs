@@ -28,6 +28,8 @@ pub(super) struct View<'a> {
     pub path: &'a Path,
     /// `None` if the values are plain text.
     pub ty: Option<&'a Type>,
+    /// The type of plain texts that are all numbers.
+    pub text_type: Option<&'a Type>,
     /// The record's name for each variant of the values. Empty for a table without `_type`.
     pub type_names: Vec<Option<&'a str>>,
     /// Whether keys that may be longs have a schema.
@@ -81,7 +83,11 @@ impl View<'_> {
         };
         let mut columns: Vec<String> = names.iter().map(column).collect();
         if columns.is_empty() {
-            columns.push(format!("line.{} AS _value", if self.ty.is_some() { "v" } else { "t" }));
+            columns.push(match (self.ty, self.text_type) {
+                (Some(_), _) => "line.v AS _value".to_owned(),
+                (None, Some(ty)) => format!("CAST(line.t AS {ty}) AS _value"),
+                (None, None) => "line.t AS _value".to_owned(),
+            });
         }
         let has_own = names.iter().any(|name| name.eq_ignore_ascii_case(Field::TYPE));
         if !self.type_names.is_empty() && !has_own {
@@ -112,6 +118,7 @@ mod tests {
             topic: "a.b",
             path: Path::new("it's"),
             ty: Some(&Type::Struct(["a'\");--", "_KEY"].map(field).into())),
+            text_type: None,
             type_names: vec![None, Some("';\n.shell")],
             has_framed_keys: false,
             is_latest: false,

@@ -1,4 +1,4 @@
-//! `ottla sql`: answers a statement from topics, with the program `duckdb` as the engine.
+//! `ottla sql`: answers a statement from topics, with the `duckdb` binary as the engine.
 
 mod cleaning;
 mod engine;
@@ -56,13 +56,14 @@ pub struct SqlArguments {
         value_delimiter = ','
     )]
     latest: Vec<String>,
-    /// Only records from this time on: 2h (ago), yesterday, 2026-01-31T12:00:00Z.
+    /// Only records from this time on, in every topic: 2h (ago), yesterday, 2026-01-31T12:00:00Z.
     #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = time)]
     from: Option<i64>,
     /// Only records before this time.
     #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = time)]
     until: Option<i64>,
-    /// Only records that this filter of "ottla search" matches. The brokers apply it.
+    /// Only records that this filter of "ottla search" matches, in every topic. The brokers apply
+    /// it.
     #[arg(long, value_name = "FILTER", allow_hyphen_values = true)]
     filter: Option<String>,
     /// Write the last result to a file: .parquet, .csv or .json. It replaces an existing one.
@@ -149,6 +150,25 @@ impl SqlArguments {
         Ok(topics)
     }
 
+    /// A flag that was meant for the events of a join also takes rows from its lookup table.
+    fn warning_of_shared_flags(&self, topics: &[String]) -> Option<String> {
+        let flags = match (self.from.is_some(), self.filter.is_some()) {
+            (true, true) => "--from and --filter apply",
+            (true, false) => "--from applies",
+            (false, true) => "--filter applies",
+            (false, false) => return None,
+        };
+        let names = topics.iter().map(String::as_str);
+        let narrowed: Vec<&str> = names.filter(|topic| !self.is_latest(topic)).collect();
+        (narrowed.len() > 1).then(|| {
+            format!(
+                "{flags} to each of the topics {}, so a join may lose rows. To narrow only one \
+                 topic, use WHERE, or read the lookup table with --latest=TOPIC",
+                narrowed.join(", ")
+            )
+        })
+    }
+
     /// A filter could hide the record that replaces or deletes the value of a key.
     fn filter(&self, is_latest: bool) -> anyhow::Result<Filter> {
         let own = self.filter.as_deref().filter(|text| !is_latest && !text.trim().is_empty());
@@ -173,8 +193,8 @@ impl SqlArguments {
     }
 }
 
-/// Copies the topics into the engine's folder, and defines a view on each. Returns the names of all
-/// topics in the cluster.
+/// Copies the topics into the engine's directory, and defines a view on each. Returns the names of
+/// all topics in the cluster.
 async fn load(
     context: &Context,
     arguments: &SqlArguments,
@@ -188,7 +208,11 @@ async fn load(
     let decoder = arguments.registry.find(context, Some(&cluster)).await?.map(Decoder::new);
     // All ends are fixed first, so that a join sees its topics at about the same moment.
     let mut spools = Vec::new();
-    for topic in arguments.topics(&statements, &existing)? {
+    let topics = arguments.topics(&statements, &existing)?;
+    if let Some(warning) = arguments.warning_of_shared_flags(&topics) {
+        eprintln!("Warning: {}", printable(&warning));
+    }
+    for topic in topics {
         let is_latest = arguments.is_latest(&topic);
         let options = TableOptions {
             topic: topic.clone(),

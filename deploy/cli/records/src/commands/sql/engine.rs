@@ -58,7 +58,7 @@ impl Engine {
     pub(super) async fn new() -> anyhow::Result<Self> {
         match Command::new(PROGRAM).arg("-version").stdin(Stdio::null()).output().await {
             Err(error) if error.kind() == ErrorKind::NotFound => bail!(
-                "SQL needs the program {PROGRAM}, which is not on the PATH; install it with \"pipx \
+                "SQL needs the {PROGRAM} binary, which is not on the PATH; install it with \"pipx \
                  install duckdb-cli\" or \"brew install duckdb\""
             ),
             ran => drop(ran.with_context(|| format!("cannot run {PROGRAM}"))?),
