@@ -3,7 +3,7 @@
 //!
 //! - `leader`: a share partition that this broker leads, as requests use it.
 //! - `driver`: its task, which loads and writes its state and keeps its time; `dead_letters` and
-//!   `retention` are parts of that task.
+//!   `retention` are parts of that task; `invalid_delays` warns of unreadable delay headers.
 //! - `coordinator`: the shards of `__share_group_state`; `state_client` calls them, here or on
 //!   another broker.
 //!
@@ -20,6 +20,7 @@ pub(crate) mod state_client;
 
 mod dead_letters;
 mod driver;
+mod invalid_delays;
 mod log_source;
 mod retention;
 
