@@ -156,6 +156,8 @@ mod tests {
     use ottla_common::cluster_tree::DEFAULT_ENTITY;
 
     use super::*;
+    use crate::config::ConfigSource;
+    use crate::config::describe::{describe_broker, with_ignored};
     use crate::image::Guarded;
 
     fn set(image: &mut MetadataImage, entity: &str, settings: &[(&str, &str)]) {
@@ -188,6 +190,16 @@ mod tests {
         let effective = dynamic.at(&image);
         assert!(effective.problem().unwrap().contains("max.connections.per.ip"));
         assert_eq!((effective.layers().all.len(), effective.stored_layers().all.len()), (0, 1));
+
+        let entries =
+            with_ignored(describe_broker(&effective.layers()), &effective.stored_layers());
+        let entry = entries.iter().find(|entry| entry.name == "max.connections.per.ip").unwrap();
+        let sources: Vec<_> = entry.synonyms.iter().map(|synonym| synonym.source).collect();
+        assert_eq!(
+            (entry.value.as_deref(), entry.source),
+            (Some("2147483647"), ConfigSource::Default)
+        );
+        assert_eq!(sources, [ConfigSource::Default, ConfigSource::DynamicDefaultBroker]);
     }
 
     #[test]

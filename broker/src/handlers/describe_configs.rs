@@ -17,6 +17,7 @@ use std::collections::BTreeSet;
 
 use ottla_metadata::config::describe::{
     ConfigEntry, describe_all_brokers, describe_broker, describe_group, describe_topic,
+    with_ignored,
 };
 use ottla_metadata::config::retention::is_hold_or_floor;
 use ottla_metadata::config::{client_metrics, loggers};
@@ -97,7 +98,9 @@ fn entries(
         }
         ConfigResource::Loggers => Ok(loggers::describe(&log_levels()?)),
         ConfigResource::AllBrokers => Ok(describe_all_brokers(&effective.stored_layers())),
-        ConfigResource::ThisBroker => Ok(describe_broker(&effective.stored_layers())),
+        ConfigResource::ThisBroker => {
+            Ok(with_ignored(describe_broker(&layers), &effective.stored_layers()))
+        }
     }
 }
 

@@ -114,6 +114,17 @@ pub fn describe_broker(layers: &BrokerLayers<'_>) -> Vec<ConfigEntry> {
     entries.collect()
 }
 
+/// Adds the stored configs that the broker ignores to its entries, as their last synonyms. They
+/// decide neither a value nor a source, but operators can find them there.
+pub fn with_ignored(mut entries: Vec<ConfigEntry>, stored: &BrokerLayers<'_>) -> Vec<ConfigEntry> {
+    for entry in &mut entries {
+        let mut ignored = synonym_values(&entry.name, stored);
+        ignored.retain(|synonym| synonym.name == entry.name && !entry.synonyms.contains(synonym));
+        entry.synonyms.extend(ignored);
+    }
+    entries
+}
+
 /// The dynamic configs of all brokers, sorted by name (the resource with the empty name).
 pub fn describe_all_brokers(layers: &BrokerLayers<'_>) -> Vec<ConfigEntry> {
     let entries = layers.all.iter().map(|(name, value)| {
