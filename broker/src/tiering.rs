@@ -37,7 +37,7 @@ use ottla_common::cluster_tree::BucketOwner;
 use ottla_common::coordination::client::Client;
 use ottla_common::problems::Problems;
 use ottla_common::shutdown::Shutdown;
-use ottla_common::types::BrokerId;
+use ottla_common::types::{BrokerId, TopicPartition};
 use ottla_metadata::config::broker::BucketConfig;
 use ottla_metadata::dynamic_config::DynamicConfig;
 use ottla_metadata::watcher::ImageHandle;
@@ -211,14 +211,28 @@ impl Tiering {
         }
     }
 
+    /// Why the records that replicas have only in the bucket cannot be read; `None` if they can, or
+    /// if there are none.
+    pub(crate) fn unreadable(&self) -> Option<String> {
+        let cause = match self.service() {
+            Some(service) => service.access_failure.lock().clone()?,
+            None => "it has no bucket.url".to_owned(),
+        };
+        self.first_evicted().map(|name| format!("the tiered records of {name}: {cause}"))
+    }
+
+    fn first_evicted(&self) -> Option<TopicPartition> {
+        let evicted = self.replicas.all().into_iter().filter(|it| it.log().has_remote_part());
+        evicted.map(|partition| partition.topic_partition().clone()).min()
+    }
+
     /// What follows from this broker's having no bucket; `None` if the cluster has none either.
     fn lack_of_bucket(&self) -> Option<String> {
         let image = self.pointers.image.load();
         if image.remote.owner.is_none() && image.remote.logs.is_empty() {
             return None;
         }
-        let evicted = self.replicas.all().into_iter().filter(|it| it.log().has_remote_part());
-        match evicted.map(|partition| partition.topic_partition().clone()).min() {
+        match self.first_evicted() {
             Some(name) => Some(format!(
                 "this broker has no bucket.url, so it cannot serve the records that {name} has \
                  only in the bucket. Set it"

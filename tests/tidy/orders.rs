@@ -95,7 +95,7 @@ const OPERATIONS: Order = &[
     ("balance", &["drain"]),
     ("replication_factor", &["balance"]),
     ("status", &["drain"]),
-    ("health", &["losses", "status"]),
+    ("health", &["bucket", "losses", "status"]),
     ("why", &["bucket", "healing", "health", "lag", "mirror", "registry"]),
 ];
 

@@ -35,8 +35,9 @@ pub(super) async fn watch(service: Arc<Service>) {
         }
         let url = service.config.url.as_deref().unwrap_or_default();
         let pause_ms = if checked.is_ok() { CHECK_INTERVAL_MAX_MS } else { RETRY_INTERVAL_MAX_MS };
-        service
-            .note("access", checked.err().map(|it| format!("cannot use the bucket {url}: {it}")));
+        let failure = checked.err().map(|error| format!("cannot use the bucket {url}: {error}"));
+        service.access_failure.lock().clone_from(&failure);
+        service.note("access", failure);
         tokio::time::sleep(Duration::from_millis(pause_ms.min(service.config.task_interval_ms)))
             .await;
     }

@@ -45,6 +45,8 @@ pub(crate) struct Service {
     pub(super) upload_slots: Arc<Semaphore>,
     /// `None` while nothing may be written.
     pub(super) ownership: watch::Sender<Option<Ownership>>,
+    /// Why the last check of the bucket has failed.
+    pub(super) access_failure: Mutex<Option<String>>,
     /// The log directories.
     pub(super) nearly_full: Mutex<Vec<PathBuf>>,
     started_at_ms: u64,
@@ -75,6 +77,7 @@ impl Service {
             remote,
             upload_slots: Arc::new(Semaphore::new(UPLOADS_MAX)),
             ownership: watch::Sender::new(None),
+            access_failure: Mutex::default(),
             nearly_full: Mutex::default(),
             started_at_ms: monotonic_ms(),
             problems: [problems.clone(), Problems::default()],

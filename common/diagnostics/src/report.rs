@@ -48,6 +48,8 @@ pub struct HistoryReport {
     pub unusable: Vec<(String, i32)>,
     /// Some of the damage in those.
     pub damage: Vec<DamageReport>,
+    /// Why the broker cannot read the records that its replicas have only in the bucket.
+    pub unreadable_bucket: Option<String>,
     /// Unless most clocks agree with the broker's: how far it is ahead of the others.
     pub clock_ahead_ms: Option<i64>,
     pub unreachable: Vec<UnreachableBroker>,

@@ -19,6 +19,7 @@ use ottla_protocol::messages::metadata::{MetadataRequest, MetadataResponse};
 use ottla_protocol::metadata_age;
 use tokio::time::{Instant, timeout};
 
+use super::bucket::BucketStatus;
 use super::history;
 use super::losses::{Freshness, LossWarning, Losses};
 use super::status::users_first;
@@ -43,6 +44,7 @@ pub enum HealthProblem {
     DiskOffline { broker: BrokerId, path: String },
     Unusable { broker: BrokerId, partition: TopicPartition },
     Damaged { broker: BrokerId, damage: DamageReport },
+    BucketUnreadable { broker: BrokerId, reason: String },
     BrokenLink { from: BrokerId, to: BrokerId, reason: String },
     WrongClock { broker: BrokerId, ahead_ms: i64 },
     NoOauthKeys(BrokerId),
@@ -54,6 +56,7 @@ pub enum HealthProblem {
     CoordinatorsUnknown,
     Retention(LossWarning),
     LossesUnknown,
+    Bucket(String),
 }
 
 impl HealthProblem {
@@ -69,6 +72,7 @@ impl HealthProblem {
             Self::DiskFull { .. } => "disk_full",
             Self::DiskOffline { .. } => "disk_offline",
             Self::Unusable { .. } | Self::Damaged { .. } => "replica_unusable",
+            Self::BucketUnreadable { .. } => "bucket_unreadable",
             Self::BrokenLink { .. } => "broken_link",
             Self::WrongClock { .. } => "wrong_clock",
             Self::NoOauthKeys(_) => "no_oauth_keys",
@@ -82,6 +86,7 @@ impl HealthProblem {
             Self::Retention(LossWarning::AtRisk { .. }) => "group_at_risk",
             Self::Retention(LossWarning::Held(_)) => "retention_held",
             Self::LossesUnknown => "losses_unknown",
+            Self::Bucket(_) => "bucket",
         }
     }
 }
@@ -115,16 +120,18 @@ impl fmt::Display for HealthProblem {
                 write!(f, "broker {broker} cannot read {partition}; its /health says why")
             }
             Self::Damaged { broker, damage } => f.write_str(&damage.sentence(broker.0)),
+            Self::BucketUnreadable { broker, reason } => {
+                write!(f, "broker {broker} cannot read {reason}")
+            }
             Self::BrokenLink { from, to, reason } => {
                 write!(f, "broker {from} cannot reach broker {to}: {reason}")
             }
             Self::WrongClock { broker, ahead_ms } => {
                 write!(f, "the clock of broker {broker} is {}", clock_difference(*ahead_ms))
             }
-            Self::NoOauthKeys(broker) => write!(
-                f,
-                "broker {broker} lacks the OAuth provider's keys, so no token can log in there"
-            ),
+            Self::NoOauthKeys(broker) => {
+                write!(f, "broker {broker} lacks the OAuth provider's keys, so it accepts no token")
+            }
             Self::NoController => f.write_str("there is no controller"),
             Self::Offline(partition) => write!(f, "{partition} has no leader"),
             Self::UnderReplicated { partition, missing } => {
@@ -142,6 +149,7 @@ impl fmt::Display for HealthProblem {
                  Describe on the cluster)",
             ),
             Self::Retention(warning) => warning.fmt(f),
+            Self::Bucket(sentence) => f.write_str(sentence),
             Self::LossesUnknown => f.write_str(
                 "some groups were not checked for lost records: a broker is silent, starting or \
                  of an older release",
@@ -182,6 +190,9 @@ impl View {
         }
         let damage = history.damage.iter().cloned();
         problems.extend(damage.map(|damage| HealthProblem::Damaged { broker, damage }));
+        let unreadable = history.unreadable_bucket.clone();
+        problems
+            .extend(unreadable.map(|reason| HealthProblem::BucketUnreadable { broker, reason }));
         problems.extend(self.is_cut_off.then_some(HealthProblem::CutOff(broker)));
         problems.extend(history.unreachable.iter().map(|link| HealthProblem::BrokenLink {
             from: broker,
@@ -287,6 +298,12 @@ pub async fn group_warnings(admin: &Admin) -> Vec<HealthProblem> {
     }
     let unknown = losses.is_partial().then_some(HealthProblem::LossesUnknown);
     unknown.into_iter().chain(losses.warnings().into_iter().map(HealthProblem::Retention)).collect()
+}
+
+/// Failing uploads, backups and single reads. They are no reason not to stop a broker.
+pub async fn bucket_warnings(admin: &Admin) -> Vec<HealthProblem> {
+    let status = BucketStatus::read(admin.cluster(), ANSWER_TIMEOUT).await;
+    status.problems.into_iter().map(HealthProblem::Bucket).collect()
 }
 
 async fn view_of(admin: &Admin, broker: BrokerId) -> Result<View, ClientError> {

@@ -5,6 +5,7 @@ use ottla_client::cluster::Isolation;
 use ottla_client::consumer::single_fetch;
 use ottla_common::cluster_tree::RemoteLog;
 use ottla_common::types::BrokerId;
+use ottla_operations::health::HealthReport;
 use ottla_protocol::error_code::ErrorCode;
 
 use super::rig::{Rig, TIERED, TOPIC, first, until};
@@ -21,13 +22,41 @@ async fn a_bucket_that_is_down_costs_no_record_and_stops_no_start() {
     rig.brokers.start_broker(1).await.unwrap();
     rig.reconnect().await;
     rig.produce(30).await;
-    until!(rig.has_problem("no such folder").await);
+    until!(rig.has_problem("no such directory").await);
     assert_eq!((rig.listed(TOPIC, -2).await, rig.local_start(1)), (Some(0), 20));
     assert_eq!(rig.status().await.backup_age_ms, None);
     std::fs::rename(&away, rig.path()).unwrap();
     rig.until_evicted().await;
     rig.assert_whole().await;
     until!(rig.status().await.backup_age_ms.is_some());
+    rig.brokers.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_is_not_healthy_while_it_cannot_read_tiered_records() {
+    let mut rig = Rig::start(1, "").await;
+    rig.create(TOPIC, TIERED).await.unwrap();
+    rig.produce(20).await;
+    rig.until_evicted().await;
+    let problems = async |rig: &Rig| {
+        let found = HealthReport::read(&rig.admin, 1).await.problems;
+        found.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")
+    };
+    until!(problems(&rig).await.is_empty());
+
+    let away = rig.folder.path().join("away");
+    std::fs::rename(rig.path(), &away).unwrap();
+    until!(problems(&rig).await.contains(": cannot use the bucket"));
+    std::fs::rename(&away, rig.path()).unwrap();
+    until!(problems(&rig).await.is_empty());
+
+    rig.brokers.stop_broker(1).await.unwrap();
+    rig.brokers.set_property("bucket.url", None);
+    rig.brokers.start_broker(1).await.unwrap();
+    rig.reconnect().await;
+    let expected =
+        format!("broker 1 cannot read the tiered records of {TOPIC}-0: it has no bucket.url");
+    until!(problems(&rig).await == expected);
     rig.brokers.stop().await;
 }
 

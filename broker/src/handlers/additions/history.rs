@@ -123,6 +123,7 @@ fn report(context: &Context, query: &HistoryQuery) -> HistoryReport {
             let damage = damage_of(replicas.logs(), &TopicPartition::new(topic.as_str(), *number));
             report.damage.extend(damage.into_iter().take(UNUSABLE_MAX));
         }
+        report.unreadable_bucket = context.parts.tiering.unreadable();
         let impairments = context.parts.impairments.load();
         report.clock_ahead_ms = impairments.clock_ahead_ms;
         for (id, reason) in &impairments.unreachable {

@@ -9,7 +9,8 @@ use ottla_client::units;
 use ottla_common::quantities::count_of;
 use ottla_common::text::with_causes;
 use ottla_operations::health::{
-    ANSWER_TIMEOUT, HealthProblem, HealthReport, coordinator_problems, group_warnings,
+    ANSWER_TIMEOUT, HealthProblem, HealthReport, bucket_warnings, coordinator_problems,
+    group_warnings,
 };
 use serde_json::json;
 use tokio::time::{Instant, sleep, timeout};
@@ -62,7 +63,9 @@ pub(crate) async fn run(context: &Context, arguments: &HealthArguments) -> anyho
         if let Some(admin) = &admin
             && (report.problems.is_empty() || is_last && report.brokers > 0)
         {
-            warnings.extend(group_warnings(admin).await);
+            let (of_groups, of_bucket) =
+                tokio::join!(group_warnings(admin), bucket_warnings(admin));
+            warnings.extend(of_bucket.into_iter().chain(of_groups));
         }
         let Some(first) = report.problems.first() else {
             return print(context.output, &report, &warnings);
@@ -125,7 +128,9 @@ fn print(output: Output, report: &HealthReport, warnings: &[HealthProblem]) -> a
     let mut shown = warnings.iter().filter(|each| **each != HealthProblem::CoordinatorsUnknown);
     for warning in shown.by_ref().take(PRINTED_MAX) {
         let advice = match warning {
-            HealthProblem::Retention(_) | HealthProblem::LossesUnknown => "",
+            HealthProblem::Retention(_)
+            | HealthProblem::LossesUnknown
+            | HealthProblem::Bucket(_) => "",
             _ => "; stop no other coordinator",
         };
         eprintln!("Warning: {}{advice}", printable(&warning.to_string()));
