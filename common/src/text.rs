@@ -250,6 +250,24 @@ pub(crate) fn percent_encoded(text: &str) -> String {
     utf8_percent_encode(text, ESCAPED).to_string()
 }
 
+/// Splits Java's options, as in `KAFKA_OPTS`, and removes their quotes. A word that begins with no
+/// dash continues the option before it, since it can only be the rest of a path with a space.
+pub fn java_options(text: &str) -> Vec<String> {
+    let mut options: Vec<String> = Vec::new();
+    let mut quote = None;
+    for word in text.split_whitespace() {
+        let bare = word.replace(['"', '\''], "");
+        match options.last_mut() {
+            Some(last) if quote.is_some() || !bare.starts_with('-') => *last += &format!(" {bare}"),
+            _ => options.push(bare),
+        }
+        for mark in word.chars().filter(|c| matches!(c, '"' | '\'')) {
+            quote = if quote == Some(mark) { None } else { quote.or(Some(mark)) };
+        }
+    }
+    options
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -308,6 +326,14 @@ mod tests {
                 assert_eq!(String::from_utf8(streamed(bytes, step)).unwrap(), text, "by {step}");
             }
         }
+    }
+
+    #[test]
+    fn a_path_in_javas_options_may_have_spaces() {
+        for text in ["-Da=/my files/x -Db", "-Da=\"/my files/x\"\n-Db", " '-Da=/my files/x' -Db "] {
+            assert_eq!(java_options(text), ["-Da=/my files/x", "-Db"], "{text}");
+        }
+        assert_eq!(java_options("-Da='x - y' -Db"), ["-Da=x - y", "-Db"]);
     }
 
     #[test]

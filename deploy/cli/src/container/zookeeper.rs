@@ -8,6 +8,7 @@ use std::path::Path;
 use anyhow::{Context, bail};
 use clap::Parser;
 use ottla_common::config::{Settings, is_service_link};
+use ottla_common::text::java_options;
 use ottla_coordinator::serve::{self, Serve};
 use ottla_coordinator::zoo_cfg;
 use ottla_metadata::config::broker::Environment;
@@ -154,8 +155,8 @@ impl Member {
         let data_dir = all.get("dataDir").or(given.get("dataDir")).cloned().unwrap_or_default();
         let mut properties: Vec<String> =
             given.iter().map(|(key, value)| format!("-Dzookeeper.{key}={value}")).collect();
-        let options = JAVA_OPTIONS.into_iter().filter_map(text).flat_map(str::split_whitespace);
-        properties.extend(options.filter(|word| word.starts_with("-D")).map(str::to_owned));
+        let options = JAVA_OPTIONS.into_iter().filter_map(text).flat_map(java_options);
+        properties.extend(options.filter(|word| word.starts_with("-D")));
         let own = own_settings(environment, "OTTLA_COORDINATOR_")?;
         properties.extend(own.iter().map(|(key, it)| format!("-Dottla.{key}={}", it.value)));
         all.extend(given);

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use ottla_common::config::{ConfigError, Settings, Source};
 use ottla_common::jaas::{self, Token};
 use ottla_common::kerberos::{self, KRB5_MODULE};
-use ottla_common::text::read_text;
+use ottla_common::text::{java_options, read_text};
 
 use super::{Environment, listeners};
 
@@ -37,9 +37,9 @@ impl LoginVariables {
             let items = text(name).split([',', ';']).map(str::trim);
             items.filter(|item| !item.is_empty()).map(str::to_owned).collect()
         };
-        let options = text(OPTIONS).split_whitespace().map(|word| word.replace(['"', '\''], ""));
+        let options = java_options(text(OPTIONS));
         let file = |option: &str| {
-            options.clone().rev().find_map(|word| Some(word.strip_prefix(option)?.to_owned()))
+            options.iter().rev().find_map(|word| Some(word.strip_prefix(option)?.to_owned()))
         };
         // With a second `=`, Java reads no other JAAS file.
         let jaas_file = file(JAAS_OPTION).map(|path| path.trim_start_matches('=').to_owned());
