@@ -63,8 +63,11 @@ fn without_global_options(help: &str) -> String {
 /// The names of the subcommands in a help text.
 fn subcommands(help: &str) -> Vec<String> {
     let section = help.lines().skip_while(|line| *line != "Commands:").skip(1);
-    let section = section.take_while(|line| !line.is_empty());
-    let is_name = |line: &&str| line.starts_with("  ") && !line.starts_with("   ");
+    let section = section.take_while(|line| line.is_empty() || line.starts_with(' '));
+    // Headings are in upper case.
+    let is_name = |line: &&str| {
+        line.strip_prefix("  ").is_some_and(|rest| rest.starts_with(char::is_lowercase))
+    };
     let names = section.filter(is_name).filter_map(|line| line.split_whitespace().next());
     names.map(str::to_owned).collect()
 }
@@ -89,8 +92,9 @@ mod tests {
 
     #[test]
     fn the_commands_of_a_help_text_are_found() {
-        let help = "Manage topics\n\nCommands:\n  create    Create topics\n  describe  Describe \
-                    topics, or\n            all of them\n\nOptions:\n  -h, --help  Print help";
+        let help = "Manage topics\n\nCommands:\n\n  CHANGE\n  create    Create topics\n\n  \
+                    describe  Describe topics, or\n            all of them\n\nOptions:\n  \
+                    -h, --help  Print help";
         assert_eq!(subcommands(help), ["create", "describe"]);
     }
 }

@@ -78,6 +78,15 @@ pub fn lookalike(principal: &str) -> Option<String> {
     })
 }
 
+/// Warns of a user that has the name of a role, since the role was probably meant.
+pub fn named_like_role(principal: &str, is_role: impl Fn(&str) -> bool) -> Option<String> {
+    let name = principal.strip_prefix("User:").filter(|name| is_role(name))?;
+    Some(format!(
+        "{name:?} is taken as the name of a user, so the ACL does not apply to the members of the \
+         role {name}. For the role, write Role:{name}"
+    ))
+}
+
 /// Reads the name of a role: `admins`, or `Role:admins`.
 pub fn parse_role(text: &str) -> Result<String, String> {
     let role = Principal::role(text.strip_prefix("Role:").unwrap_or(text));

@@ -5,6 +5,10 @@ use ottla_protocol::error_code::ErrorCode;
 
 use ottla_client::admin::{Admin, ConfigChange, ConfigEntry, ConfigResource, ConfigSource};
 
+/// The config of a share group that names its dead-letter topic.
+pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
+const DEAD_LETTER_PREFIX: &str = "errors.deadletterqueue.topic.name.prefix";
+
 /// The configs of one resource.
 pub async fn describe(
     admin: &Admin,
@@ -31,6 +35,21 @@ pub async fn alter(
 ) -> Result<(), ClientError> {
     let results = admin.incremental_alter_configs(&[(resource, changes)], false).await?;
     results.into_iter().try_for_each(|(_, result)| result)
+}
+
+/// Brokers accept any name for a dead-letter topic, as Kafka does, and check its prefix only when
+/// they have a record for it. `None` also if this client may not describe a broker.
+pub async fn dead_letter_warning(admin: &Admin, topic: &str) -> Option<String> {
+    let broker = *admin.cluster().metadata().brokers.keys().next()?;
+    let entries = describe(admin, ConfigResource::broker(broker)).await.ok()?;
+    let prefix = entries.into_iter().find(|entry| entry.name == DEAD_LETTER_PREFIX)?.value?;
+    (!topic.is_empty() && !topic.starts_with(&prefix)).then(|| {
+        format!(
+            "the dead-letter topic {topic} will receive no records, because its name does not \
+             begin with {prefix:?}. Use {prefix}{topic}, or change the brokers' \
+             {DEAD_LETTER_PREFIX}"
+        )
+    })
 }
 
 /// Kafka's name for the source of a config.

@@ -16,6 +16,7 @@ pub(crate) mod dev;
 mod examples;
 mod export;
 pub(crate) mod groups;
+mod headings;
 mod help;
 pub(crate) mod kafka_links;
 mod login;
@@ -63,7 +64,7 @@ pub(crate) enum Command {
     /// Run a coordinator member, manage the ensemble, read and write znodes.
     #[command(subcommand)]
     Coordinator(coordinator::CoordinatorCommand),
-    /// Take over the folders of a stopped Kafka cluster, or give them back.
+    /// Take over the data directories of a stopped Kafka cluster, or give them back.
     Adopt(adopt::AdoptArguments),
     /// Write records to a topic.
     Produce(records::ProduceArguments),
@@ -71,7 +72,7 @@ pub(crate) enum Command {
     Consume(records::ConsumeArguments),
     /// Find records by key, text, header, field or time.
     Search(records::SearchArguments),
-    /// Answer a statement in SQL from topics, or export them to Parquet or CSV.
+    /// Query topics with SQL, or export them to Parquet or CSV.
     Sql(records::SqlArguments),
     /// Create, list, describe, change and delete topics.
     #[command(subcommand)]
@@ -108,23 +109,23 @@ pub(crate) enum Command {
     /// Show consumer, share and streams groups, reset and delete their offsets.
     #[command(subcommand)]
     Groups(groups::GroupsCommand),
-    /// Show the lag of consumer, share and streams groups, and what they have lost.
+    /// Show the lag of groups, and the records that they have lost to retention.
     Lag(groups::LagArguments),
-    /// Say why a group lags, or what holds up a topic, a client or the cluster.
+    /// Diagnose a lagging group, a slow topic, a failing client or the cluster.
     Why(why::WhyArguments),
     /// Show transactions, find and abort hanging ones.
     #[command(subcommand)]
     Transactions(transactions::TransactionsCommand),
-    /// Show the state of the cluster, drain and remove brokers.
+    /// Check the cluster's health; balance, drain and remove brokers.
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
-    /// Copy a running Kafka or Ottla cluster, and move applications over or fail over.
+    /// Replicate a running Kafka or Ottla cluster, for a migration or a failover.
     #[command(subcommand)]
     Mirror(Box<mirror::MirrorCommand>),
-    /// Show and verify tiered storage and the backup; restore a cluster or a topic.
+    /// Inspect tiered storage and the backup; restore from them (disaster recovery).
     #[command(subcommand)]
     Bucket(bucket::BucketCommand),
-    /// Watch throughput, lag, partitions in trouble, and the busiest topics and clients.
+    /// Watch throughput, lag, unhealthy partitions, and the busiest topics and clients.
     Top(top::ClusterTopArguments),
     /// Measure throughput and latency.
     #[command(subcommand)]
@@ -132,10 +133,10 @@ pub(crate) enum Command {
     /// Print log segments, indexes and snapshots.
     #[command(subcommand)]
     Log(records::LogCommand),
-    /// Keep the addresses and logins of several clusters, and switch between them.
+    /// Save the addresses and credentials of several clusters, and switch between them.
     #[command(subcommand)]
     Profiles(profiles::ProfilesCommand),
-    /// Log in to the profile's cluster with your company's single sign-on.
+    /// Sign in to the profile's cluster with single sign-on.
     Login,
     /// Delete and revoke the tokens of "ottla login".
     Logout,
@@ -151,9 +152,30 @@ pub(crate) enum Command {
     Version,
 }
 
+/// Hidden aliases of the commands that have these names with an `s`.
+const SINGULARS: [&str; 13] = [
+    "acl",
+    "completion",
+    "config",
+    "connector",
+    "group",
+    "profile",
+    "quota",
+    "role",
+    "schema",
+    "token",
+    "topic",
+    "transaction",
+    "user",
+];
+
 /// All commands and flags, with their examples.
 fn definition() -> clap::Command {
-    examples::add(Arguments::command())
+    let with_singular = |command: clap::Command| {
+        let singular = SINGULARS.iter().find(|it| command.get_name().strip_suffix('s') == Some(it));
+        command.aliases(singular.copied())
+    };
+    headings::add(examples::add(Arguments::command()).mut_subcommands(with_singular))
 }
 
 /// Parses the command line. Exits after printing the help, or a mistake.

@@ -126,6 +126,39 @@ async fn a_queue_is_read_described_reset_and_deleted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_queue_that_would_skip_or_drop_records_says_so() {
+    let site = Site::start().await;
+    site.fill("jobs").await;
+    let stderr = async |line: &str| String::from_utf8(site.output(line).await.stderr).unwrap();
+    let take = "ottla consume jobs --share workers --timeout-ms 1";
+    let note = stderr(take).await;
+    let advice = note.split('"').nth(1).unwrap_or_else(|| panic!("{note}"));
+    assert!(!stderr(take).await.contains("is new"));
+    site.run(advice).await;
+    assert_eq!(site.run("ottla consume jobs --share workers -n 1").await, "a\n");
+
+    let set = "ottla config set group workers errors.deadletterqueue.topic.name";
+    let warning = stderr(&format!("{set}=jobs-dlq")).await;
+    assert!(warning.contains("Use dlq.jobs-dlq"), "{warning}");
+    assert_eq!(stderr(&format!("{set}=dlq.jobs")).await, "");
+
+    site.run("ottla config set group workers share.delay.header=due").await;
+    let file = site.dir.path().join("records");
+    site.run(&format!("ottla produce jobs -H due=2999-01-01T00:00:00 {}", file.display())).await;
+    let problems = site.brokers.broker(1).parts().problems.clone();
+    let warns = || problems.sentences().iter().any(|it| it.contains("jobs-0 without their delay"));
+    assert!(!warns());
+    let mut worker = site.command("ottla consume jobs --share workers");
+    let _worker = worker.stdout(Stdio::null()).spawn().unwrap();
+    let began = Instant::now();
+    while !warns() {
+        assert!(began.elapsed() < TIMEOUT, "the broker does not warn of the header");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    site.brokers.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn records_that_are_left_in_a_pipe_stay_in_the_queue() {
     let site = Site::start().await;
     site.fill("jobs").await;

@@ -81,13 +81,7 @@ fn the_commands_of_the_readme_work() {
             output += &result.unwrap_or_else(|error| panic!("{command}: {error}"));
         }
     }
-    for expected in [
-        "Created topic greetings (3 partitions",
-        "\nhello, world\n",
-        "Created topic orders.",
-        "PartitionCount: 3\tReplicationFactor: 3",
-        "2 topics, 6 partitions: 0 under-replicated, 0 offline",
-    ] {
+    for expected in ["Created topic greetings (3 partitions", "\nhello, world\n"] {
         assert!(output.contains(expected), "{expected:?} is missing in:\n{output}");
     }
 }

@@ -95,6 +95,19 @@ fn records_before_an_error_are_written_and_the_error_names_the_line() {
 }
 
 #[test]
+fn formatted_json_is_refused_unless_its_lines_are_asked_for() {
+    let fixture = Fixture::start();
+    let file = fixture.file("array", b"[\r\n  {\r\n    \"a\": 1\r\n  }\r\n]\r\n");
+    let stderr = fixture.run_failing(&["produce", "array", &file]);
+    assert!(stderr.contains("jq -c '.[]'"), "{stderr}");
+    fixture.run_ok(&["produce", "array", "--input-format", "lines", &file]);
+    assert_eq!(fixture.records("array").len(), 5);
+
+    let slip = fixture.run(&["consume", "array", "-f", "%v\\n"]);
+    assert!(String::from_utf8_lossy(&slip.stderr).contains(r"--format '%v\n'"), "{slip:?}");
+}
+
+#[test]
 fn a_group_reads_all_records_and_ends() {
     let fixture = Fixture::start();
     fixture.run_ok(&["topics", "create", "fruit", "-p", "3"]);

@@ -46,10 +46,10 @@ def unaccounted(ottla, words=()):
     if " ".join(words) in known:
         return []
     text = subprocess.run([ottla, *words, "--help"], capture_output=True, text=True, check=True).stdout
-    section = re.search(r"^Commands:\n((?: .*\n)+)", text, re.MULTILINE)
+    section = re.search(r"^Commands:\n((?: .*\n|\n)+)", text, re.MULTILINE)
     if not section:
         return [" ".join(words)]
-    below = re.findall(r"^  (\S+)", section[1], re.MULTILINE)
+    below = re.findall(r"^  ([a-z]\S*)", section[1], re.MULTILINE)
     return [command for word in below if word != "help" for command in unaccounted(ottla, (*words, word))]
 
 

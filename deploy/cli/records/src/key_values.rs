@@ -9,7 +9,7 @@ use crate::output::misuse;
 pub fn pairs(flag: &str, texts: &[String]) -> anyhow::Result<Vec<(String, String)>> {
     let split = texts.iter().zip(1_usize..).map(|(text, number)| match text.split_once('=') {
         Some((key, value)) => Ok((key.trim().to_owned(), value.trim().to_owned())),
-        None => Err(misuse(format!("{flag}: expected KEY=VALUE, but number {number} has no ="))),
+        None => Err(misuse(format!("{flag}: expected KEY=VALUE, but argument {number} has no ="))),
     });
     split.collect()
 }
@@ -45,6 +45,6 @@ mod tests {
     fn an_error_quotes_no_secret() {
         let texts = ["a=1", "ssl.key.password:hush"].map(str::to_owned);
         let error = pairs("configs", &texts).unwrap_err().to_string();
-        assert_eq!(error, "configs: expected KEY=VALUE, but number 2 has no =");
+        assert_eq!(error, "configs: expected KEY=VALUE, but argument 2 has no =");
     }
 }

@@ -12,7 +12,9 @@ use ottla_common::acl::{
 use ottla_common::principal::Principal;
 use ottla_common::quantities::count_of;
 use ottla_common::role_requests::RoleListing;
-use ottla_operations::acls::{has_members, lookalike, matching, obstacle, roles, without_roles};
+use ottla_operations::acls::{
+    has_members, lookalike, matching, named_like_role, obstacle, roles, without_roles,
+};
 
 use crate::acl_flags::{OperationArguments, ResourceArguments, or_all};
 use crate::context::Context;
@@ -178,7 +180,9 @@ fn warning_for_role(principal: &str, listing: &RoleListing) -> Option<String> {
     if let Some(name) = principal.strip_prefix("User:Role:") {
         return listing.roles.contains_key(name).then(|| namesake_warning(name));
     }
-    let name = principal.strip_prefix("Role:")?;
+    let Some(name) = principal.strip_prefix("Role:") else {
+        return named_like_role(principal, |name| listing.roles.contains_key(name));
+    };
     listing.uncounted_groups(name, listing.roles.get(name)?)
 }
 
@@ -230,7 +234,11 @@ pub(crate) async fn run(context: &Context, command: AclsCommand) -> anyhow::Resu
             let mut acls = rule.bindings()?;
             let admin = context.admin().await?;
             let is_shared = acls.iter().any(|acl| has_members(&acl.entry.principal));
-            let listing = if is_shared { roles(&admin).await? } else { RoleListing::default() };
+            let listing = match roles(&admin).await {
+                // For a user's ACL, the roles serve only a warning.
+                Err(_) if !is_shared => RoleListing::default(),
+                listing => listing?,
+            };
             if listing.roles.is_empty() {
                 acls = acls.into_iter().map(without_roles).collect();
             }

@@ -9,7 +9,8 @@ use ottla_common::acl::Permission;
 use ottla_common::kafka_client::ClientError;
 use ottla_common::quantities::count_of;
 use ottla_operations::OperationError;
-use ottla_operations::acls::lookalike;
+use ottla_operations::acls::{lookalike, named_like_role};
+use ottla_operations::configs::{DEAD_LETTER_TOPIC, dead_letter_warning};
 use ottla_operations::size_limit::RETENTION_BYTES;
 use ottla_protocol::ErrorCode::TopicAlreadyExists;
 use serde_json::json;
@@ -77,6 +78,14 @@ pub(crate) async fn run(context: &Context, arguments: &ApplyArguments) -> anyhow
     printed?;
     print_notes(&changes, arguments.dry_run);
     if !arguments.dry_run {
+        // After the changes, which may set the prefix too.
+        let settings = changes.list.iter().flat_map(|change| &change.settings);
+        for setting in settings.filter(|setting| setting.key == DEAD_LETTER_TOPIC) {
+            let topic = setting.new.as_deref().unwrap_or_default();
+            if let Some(warning) = dead_letter_warning(&admin, topic).await {
+                eprintln!("Warning: {}", printable(&warning));
+            }
+        }
         let limited: Vec<&str> = changes.list.iter().filter_map(limited_topic).collect();
         print_size_limit(&admin, &limited, None).await;
     }
@@ -126,6 +135,12 @@ fn warnings(changes: &Changes, file: &Spec, cluster: &Spec) -> BTreeSet<String> 
         }
     }
     warnings.extend(principals.into_iter().filter_map(|principal| lookalike(principal)));
+    warnings.extend(changes.list.iter().filter_map(|change| {
+        let Action::AddAcl(acl) = &change.action else { return None };
+        named_like_role(&acl.entry.principal, |name| {
+            file.role(name).or(cluster.role(name)).is_some()
+        })
+    }));
     warnings.extend(changes.list.iter().filter_map(|change| {
         let Action::AddAcl(acl) = &change.action else { return None };
         let listing =

@@ -5,12 +5,14 @@ use ottla_client::admin::{
     ConfigChange, ConfigEntry, ConfigResource, ConfigResourceType, ConfigSource,
 };
 use ottla_common::quantities::count_of;
-use ottla_operations::configs::{alter, describe, source_name};
+use ottla_operations::configs::{
+    DEAD_LETTER_TOPIC, alter, dead_letter_warning, describe, source_name,
+};
 use ottla_operations::size_limit::RETENTION_BYTES;
 
 use crate::context::Context;
 use crate::key_values::config_pairs;
-use crate::output::{Output, misuse};
+use crate::output::{Output, misuse, printable};
 use crate::size_limit::{limit_among, print_size_limit};
 
 /// The resources that have configs.
@@ -72,6 +74,7 @@ pub(crate) async fn run(context: &Context, command: ConfigsCommand) -> anyhow::R
         }
         ConfigsCommand::Set { kind, name, configs } => {
             let changes = config_pairs("configs", &configs)?;
+            let dead_letters = changes.iter().rfind(|(key, _)| key == DEAD_LETTER_TOPIC).cloned();
             let new_limit = limit_among(&changes);
             let sets_limit = changes.iter().any(|(key, _)| key.ends_with(RETENTION_BYTES));
             let changes: Vec<ConfigChange> =
@@ -79,6 +82,11 @@ pub(crate) async fn run(context: &Context, command: ConfigsCommand) -> anyhow::R
             let set = changes.len();
             alter(&admin, resource(kind, &name)?, changes).await?;
             context.output.done(format_args!("Set {} of {name}", count_of(set, "config")))?;
+            if let Some((_, topic)) = dead_letters
+                && let Some(warning) = dead_letter_warning(&admin, &topic).await
+            {
+                eprintln!("Warning: {}", printable(&warning));
+            }
             if sets_limit && kind == ResourceKind::Topic {
                 print_size_limit(&admin, &[&name], new_limit).await;
             } else if sets_limit

@@ -45,7 +45,18 @@ pub(super) fn explain(error: clap::Error, mut command: Command, line: &[OsString
         it.get_long() == Some("config") && it.get_value_names().is_some_and(|it| it[0] == "FILE")
     });
     let name = word.strip_prefix("--").map(|name| name.trim_end_matches('s'));
+    let latest = after_latest(line).filter(|_| command.get_name() == "sql");
+    let alters_topic = command.get_bin_name().is_some_and(|name| name.ends_with("topics alter"));
     let advice = match name.filter(is_positional) {
+        _ if latest.is_some() && !word.starts_with("--") => {
+            format!("--latest needs an equals sign: --latest={}", latest.unwrap_or_default())
+        }
+        _ if alters_topic && ["--config", "--add-config", "--set"].contains(&word.as_str()) => {
+            "to change a topic's configs, run: ottla configs set topic TOPIC KEY=VALUE".to_owned()
+        }
+        _ if alters_topic && word == "--delete-config" => {
+            "to reset a topic's configs, run: ottla configs unset topic TOPIC KEY".to_owned()
+        }
         Some(name) => format!("the {name} needs no flag; leave out {word}"),
         None if takes_file && !word.starts_with('-') && word.contains(['.', '/']) => {
             format!("name the file with --config {}", printable(&word))
@@ -53,4 +64,38 @@ pub(super) fn explain(error: clap::Error, mut command: Command, line: &[OsString
         None => return error,
     };
     command.clone().error(error.kind(), advice)
+}
+
+/// The word after `--latest`, if it could be a list of topics.
+fn after_latest(line: &[OsString]) -> Option<&str> {
+    let word = line.iter().skip_while(|word| *word != "--latest").nth(1)?.to_str()?;
+    let is_of_topics = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-' | ',');
+    let is_other = word.starts_with('-') || word.to_ascii_lowercase().ends_with(".sql");
+    (word.chars().all(is_of_topics) && !is_other).then_some(word)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::commands::definition;
+
+    fn message(words: &[&str]) -> String {
+        let line: Vec<OsString> = ["ottla"].iter().chain(words).map(OsString::from).collect();
+        let error = definition().try_get_matches_from(&line).unwrap_err();
+        explain(error, definition(), &line).to_string()
+    }
+
+    #[test]
+    fn a_slip_is_answered_with_the_right_command() {
+        for (words, advice) in [
+            (&["topics", "alter", "t", "--config", "k=v"][..], "ottla configs set topic"),
+            (&["topic", "alter", "t", "--config=k=v"], "ottla configs set topic"),
+            (&["topics", "alter", "t", "--delete-config", "k"], "ottla configs unset topic"),
+            (&["sql", "from a, b", "--latest", "b"], "--latest=b"),
+            (&["sql", "--latest", "a,b", "from a, b"], "--latest=a,b"),
+            (&["sql", "--latest", "report.sql", "more"], "unexpected argument 'more'"),
+        ] {
+            assert!(message(words).contains(advice), "{}", message(words));
+        }
+    }
 }

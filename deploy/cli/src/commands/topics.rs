@@ -87,7 +87,10 @@ pub(crate) struct CreateArguments {
 /// Lets `topics create -c KEY=VALUE` set a config, as in other tools. Any other `-c` is the global
 /// flag for the coordinators.
 pub(crate) fn with_short_config(mut line: Vec<OsString>) -> Vec<OsString> {
-    if line.windows(2).any(|pair| pair[0] == "topics" && pair[1] == "create") {
+    if line
+        .windows(2)
+        .any(|pair| (pair[0] == "topics" || pair[0] == "topic") && pair[1] == "create")
+    {
         for at in 1..line.len() {
             if line[at - 1] == "-c" && line[at].as_encoded_bytes().contains(&b'=') {
                 line[at - 1] = "--config".into();

@@ -61,6 +61,22 @@ async fn until_exported(brokers: &Brokers, expected: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_user_with_the_name_of_a_role_draws_a_warning() {
+    let brokers = Brokers::start(1, &GUARDED).await.unwrap();
+    for (user, warns) in [("temps", true), ("Role:temps", false), ("carol", false)] {
+        let acl = format!("{{user: '{user}', operations: Read, topic: pay, deny: true}}");
+        let applied =
+            apply(&brokers, &format!("roles: {{temps: [carol]}}\nacls: [{acl}]"), &[]).await;
+        assert_eq!(
+            (applied.code, applied.stderr.contains("write Role:temps")),
+            (0, warns),
+            "{applied:?}"
+        );
+    }
+    brokers.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_file_is_previewed_applied_exported_and_pruned() {
     let brokers = Brokers::start(2, &GUARDED).await.unwrap();
     let preview = apply(&brokers, FILE, &["--dry-run"]).await;

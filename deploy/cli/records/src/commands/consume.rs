@@ -8,6 +8,7 @@ mod partitions;
 mod pipe;
 mod printer;
 mod queue;
+mod queue_start;
 mod reading;
 mod subscription;
 
@@ -27,7 +28,7 @@ pub(crate) use super::decoding::Shown;
 use super::encoding::{Encoding, encodings};
 use crate::context::Context;
 use crate::flag_values::time;
-use crate::output::{misuse, refuse};
+use crate::output::{misuse, printable, refuse};
 use crate::registry::RegistryArguments;
 use partitions::Partitions;
 use subscription::Subscription;
@@ -154,6 +155,17 @@ impl ConsumeArguments {
         Ok(template)
     }
 
+    /// In rpk and kcat, `-f` names the format. Here the format would be taken for a topic.
+    fn check_topics(&self) -> anyhow::Result<()> {
+        match self.topics.iter().find(|topic| self.from_beginning && topic.contains('%')) {
+            Some(text) => Err(misuse(format!(
+                "-f means --from-beginning; to set the format, write --format '{}'",
+                printable(text)
+            ))),
+            None => Ok(()),
+        }
+    }
+
     /// Scripts get the bytes of records unless they ask for more.
     async fn decoding(&self, context: &Context, cluster: &Cluster) -> anyhow::Result<Decoding> {
         let keeps_bytes = [self.key_encoding.is_some(), self.value_encoding.is_some()];
@@ -253,6 +265,7 @@ pub(crate) struct Finished {
 
 /// Runs `ottla consume`.
 pub(crate) async fn run(context: &Context, arguments: &ConsumeArguments) -> anyhow::Result<()> {
+    arguments.check_topics()?;
     let template = arguments.template(context.output.json)?;
     let (queue, reading) = (arguments.queue_reading()?, arguments.reading()?);
     let cluster = context.cluster().await?;
@@ -263,7 +276,12 @@ pub(crate) async fn run(context: &Context, arguments: &ConsumeArguments) -> anyh
     };
     let write = |to: &mut dyn Write, shown: &Shown<'_>| decoding.write(to, shown, &write);
     let finished = match (&queue, &arguments.group) {
-        (Some(queue), _) => read_queue(&cluster, queue, write).await?,
+        (Some(queue), _) => {
+            if let Some(note) = queue_start::for_new_group(&cluster, queue).await {
+                eprintln!("Note: {}", printable(&note));
+            }
+            read_queue(&cluster, queue, write).await?
+        }
         (None, Some(group)) => {
             let role = GroupRole::new(group, arguments.protocol);
             let role = GroupRole { follows_pipe: pipe::is_stdout(), ..role };
