@@ -46,5 +46,5 @@ check "the chart has its alerts" cmp ottla/files/monitoring/alerts.yml "$top/dep
 check "the archive has the chart's make-secrets" test -x archive/share/ottla/kubernetes/make-secrets
 check "the archive has all that its Containerfile copies" image_has_its_files
 check "the archive has the tutorial" test -s archive/share/doc/ottla/docs/start/tutorial.md
-check "the archive's programs run the README's cluster" "$top/tests/manual/pages.py" archive/bin README.md
+check "the archive's programs run the manual's cluster" "$top/tests/manual/pages.py" archive/bin docs/operate/cluster.md
 echo "release: $passed passed, 0 failed"
