@@ -21,7 +21,8 @@ pub(super) fn page(visit: &Visit) -> Outcome<Page> {
     super::check_snapshot(visit)?;
     let mirrors = &visit.snapshot().mirrors;
     let create = visit.command("mirror create old --from HOST:PORT").text();
-    let hint = "Ottla’s brokers can copy another cluster. Viewing mirrors requires Describe on the cluster.";
+    let hint =
+        "Ottla’s brokers can copy another cluster. Viewing that needs Describe on the cluster.";
     let body = html! {
         @if mirrors.is_empty() { (ui::empty(Icon::Mirror, "No mirrors", hint, Some(&create))) }
         @for link in mirrors { (one(visit, link)) }
