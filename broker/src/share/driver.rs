@@ -44,7 +44,6 @@ pub(super) async fn run(shares: Arc<Shares>, leader: Arc<ShareLeader>) {
     }
     drop(table);
     leader.close(refusal);
-    super::invalid_delays::end_warning(&leader);
 }
 
 /// Returns when the leadership has ended, or the group no longer needs the share partition.

@@ -4,42 +4,30 @@
 //! A time without a zone is not guessed: the producer's zone is unknown, and the stored schedule
 //! relies on all releases reading a header in the same way.
 
-use std::sync::atomic::Ordering;
+use std::time::Duration;
 
-use ottla_common::clock::monotonic_ms;
+use ottla_common::tasks;
 use tracing::warn;
 
 use super::leader::ShareLeader;
 
-/// How long the warning lasts after the last such record.
-const WARNING_MS: u64 = 60 * 60 * 1000;
-
-fn problem_key(leader: &ShareLeader) -> String {
-    format!("share/delays/{}/{}", leader.partition.topic_partition(), leader.key.group_id)
-}
+/// The warning outlasts the group's workers, which may be short-lived.
+const WARNING_TIME: Duration = Duration::from_secs(60 * 60);
 
 pub(super) fn report(leader: &ShareLeader, header: &str) {
+    let (group, topic) = (&leader.key.group_id, &leader.partition.topic_partition().topic);
     let sentence = format!(
-        "share group {:?} has delivered records of {} without their delay, because their header \
-         {header:?} is not a valid time. Write a Unix time, or a time with its zone, such as \
-         2027-01-31T12:00:00Z",
-        leader.key.group_id,
-        leader.partition.topic_partition()
+        "share group {group:?} has delivered records of {topic} without their delay, because their \
+         header {header:?} is not a valid time. Write a Unix time, or a time with its zone, such \
+         as 2027-01-31T12:00:00Z"
     );
-    leader.delay_warning_ends_ms.store(monotonic_ms() + WARNING_MS, Ordering::Relaxed);
-    if leader.surroundings.problems.set(&problem_key(leader), sentence.as_str()) {
+    let (key, problems) = (format!("share/delays/{topic}/{group}"), &leader.surroundings.problems);
+    if problems.set(&key, sentence.as_str()) {
         warn!("{sentence}");
-    }
-}
-
-pub(super) fn end_old_warning(leader: &ShareLeader) {
-    if leader.delay_warning_ends_ms.load(Ordering::Relaxed) <= monotonic_ms() {
-        end_warning(leader);
-    }
-}
-
-pub(super) fn end_warning(leader: &ShareLeader) {
-    if leader.delay_warning_ends_ms.swap(u64::MAX, Ordering::Relaxed) != u64::MAX {
-        leader.surroundings.problems.clear(&problem_key(leader));
+        let problems = problems.clone();
+        tasks::spawn(async move {
+            tokio::time::sleep(WARNING_TIME).await;
+            problems.clear(&key);
+        });
     }
 }

@@ -79,8 +79,6 @@ pub(crate) struct ShareLeader {
     pub(super) may_be_unused: AtomicBool,
     /// Makes the task check that the stored state is still the one that it has written.
     pub(super) may_be_reset: AtomicBool,
-    /// By the monotonic clock; `u64::MAX` without such a warning.
-    pub(super) delay_warning_ends_ms: AtomicU64,
     /// Whether a task is loading records that an acquisition has missed in the page cache.
     is_reading: AtomicBool,
     /// By the monotonic clock.
@@ -151,7 +149,6 @@ impl ShareLeader {
             look_again: Notify::new(),
             may_be_unused: AtomicBool::new(false),
             may_be_reset: AtomicBool::new(false),
-            delay_warning_ends_ms: AtomicU64::new(u64::MAX),
             is_reading: AtomicBool::new(false),
             fetched_at_ms: AtomicU64::new(monotonic_ms()),
         }
@@ -311,7 +308,6 @@ impl ShareLeader {
         let log_start_offset = self.partition.log().log_start_offset();
         // The task ends when it has closed the share partition.
         let _ = self.update(|records, now| records.advance(now, log_start_offset));
-        invalid_delays::end_old_warning(self);
         // The time is taken before the fetch is woken, so that nothing becomes due unnoticed.
         let mut sleep = longest;
         if let Stage::Active(active) = &mut *self.stage.lock() {

@@ -17,6 +17,7 @@ use std::time::Duration;
 
 pub use answer::{Answer, Cause, Fact, Finding, RecordAddress, Subject, Verdict};
 use futures_util::future::BoxFuture;
+pub use words::command;
 
 use ottla_client::admin::Admin;
 

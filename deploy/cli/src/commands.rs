@@ -138,7 +138,7 @@ pub(crate) enum Command {
     Profiles(profiles::ProfilesCommand),
     /// Sign in to the profile's cluster with single sign-on.
     Login,
-    /// Delete and revoke the tokens of "ottla login".
+    /// Delete the tokens of "ottla login", and revoke the refresh token.
     Logout,
     /// Print shell completions, which also complete topics, groups and profiles.
     Completions(completions::CompletionsArguments),
@@ -169,11 +169,15 @@ const SINGULARS: [&str; 13] = [
     "user",
 ];
 
+fn singular(command: &clap::Command) -> Option<&'static str> {
+    SINGULARS.into_iter().find(|singular| command.get_name().strip_suffix('s') == Some(singular))
+}
+
 /// All commands and flags, with their examples.
 fn definition() -> clap::Command {
     let with_singular = |command: clap::Command| {
-        let singular = SINGULARS.iter().find(|it| command.get_name().strip_suffix('s') == Some(it));
-        command.aliases(singular.copied())
+        let alias = singular(&command);
+        command.aliases(alias)
     };
     headings::add(examples::add(Arguments::command()).mut_subcommands(with_singular))
 }

@@ -132,8 +132,11 @@ async fn a_queue_that_would_skip_or_drop_records_says_so() {
     let stderr = async |line: &str| String::from_utf8(site.output(line).await.stderr).unwrap();
     let take = "ottla consume jobs --share workers --timeout-ms 1";
     let note = stderr(take).await;
-    let advice = note.split('"').nth(1).unwrap_or_else(|| panic!("{note}"));
-    assert!(!stderr(take).await.contains("is new"));
+    let advice = note.trim().split("run: ").nth(1).unwrap_or_else(|| panic!("{note}"));
+    assert!(!stderr(take).await.contains("starts at the end"));
+    site.run("ottla consume jobs --group readers -f -e").await;
+    let refusal = stderr("ottla consume jobs --share readers").await;
+    assert!(refusal.contains("not a share group") && !refusal.contains("reset"), "{refusal}");
     site.run(advice).await;
     assert_eq!(site.run("ottla consume jobs --share workers -n 1").await, "a\n");
 
@@ -146,15 +149,12 @@ async fn a_queue_that_would_skip_or_drop_records_says_so() {
     let file = site.dir.path().join("records");
     site.run(&format!("ottla produce jobs -H due=2999-01-01T00:00:00 {}", file.display())).await;
     let problems = site.brokers.broker(1).parts().problems.clone();
-    let warns = || problems.sentences().iter().any(|it| it.contains("jobs-0 without their delay"));
+    let warns = || problems.sentences().iter().any(|it| it.contains("jobs without their delay"));
     assert!(!warns());
-    let mut worker = site.command("ottla consume jobs --share workers");
-    let _worker = worker.stdout(Stdio::null()).spawn().unwrap();
-    let began = Instant::now();
-    while !warns() {
-        assert!(began.elapsed() < TIMEOUT, "the broker does not warn of the header");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    assert_eq!(site.run("ottla consume jobs --share workers -n 7").await.lines().count(), 7);
+    assert!(warns(), "the warning outlasts the worker");
+    let why = String::from_utf8(site.output("ottla why group workers").await.stdout).unwrap();
+    assert!(why.contains("delay"), "{why}");
     site.brokers.stop().await;
 }
 

@@ -152,6 +152,9 @@ def late_records_are_found_or_named():
     must("produce", "late", "--input-format", "json", stdin="".join(lines))
     end = f"@{start_ms + 3 * hour_ms}"
     assert sql("select count(*) from late", "--until", end) == [("3",)]
+    done = ottla("search", "late", f"until:{end}", "--format", "%o ", "-n", "9", "-q")
+    assert (done.stdout, done.stderr) == ("3 1 0 ", ""), done
+    must("produce", "late", stdin="{}\n" * 60_000)
     for flags, offsets in ([], "3 1 0"), (["--oldest-first", "-n", "9"], "0 1 3"), (["-n", "9"], "1 0"):
         done = ottla("search", "late", f"until:{end}", "--format", "%o ", *flags)
         assert done.stdout.strip() == offsets and ("late records" in done.stderr) == ("3" not in offsets), done
@@ -173,7 +176,7 @@ def plain_numbers_are_numbers():
     produce("readings", [("a", "9.5"), ("b", " 100.25 "), ("c", "-3")])
     assert sql("select max(_value), sum(_value) from readings") == [("100.25", "106.75")]
     assert sql("select max(_value) from readings", "--value-encoding", "text") == [("9.5",)]
-    assert sql("select sum(_value) from readings", "--filter", "key:none") == [("",)]
+    assert sql("select count(*), sum(_value) from readings", "--filter", "key:none") == [("0", "")]
     produce("ids", [("a", "9007199254740993"), ("b", "0.5")])
     assert sql("select max(_value) from ids") == [("9007199254740993.0",)]
     produce("readings", [("d", "n/a")])

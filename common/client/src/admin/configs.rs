@@ -153,6 +153,21 @@ pub struct ConfigEntry {
 }
 
 impl ConfigEntry {
+    /// The stored values that a broker does not use, because they contradict its other configs.
+    /// Ottla lists them as synonyms from a source that would otherwise have taken precedence.
+    pub fn ignored(&self) -> impl Iterator<Item = (ConfigSource, Option<&str>)> {
+        let is_ignored = |source: ConfigSource| match self.source {
+            ConfigSource::DynamicDefaultBroker => source == ConfigSource::DynamicBroker,
+            ConfigSource::StaticBroker | ConfigSource::Default => {
+                matches!(source, ConfigSource::DynamicBroker | ConfigSource::DynamicDefaultBroker)
+            }
+            _ => false,
+        };
+        let own = self.synonyms.iter().filter(|(_, name, _)| *name == self.name);
+        own.map(|(source, _, value)| (*source, value.as_deref()))
+            .filter(move |(source, _)| is_ignored(*source))
+    }
+
     fn new(entry: DescribeConfigsResourceResult) -> Self {
         let synonyms = entry.synonyms.into_iter().map(|synonym| {
             let value = synonym.value.map(|value| value.to_string());

@@ -10,6 +10,9 @@ use ottla_common::types::TopicPartition;
 use super::{Order, SearchOptions};
 use ottla_client::cluster::{Cluster, EARLIEST_TIMESTAMP, Isolation, LATEST_TIMESTAMP};
 
+/// A page of hits waits for a scan of up to this many newer offsets of a partition.
+const SCANNED_ANYWAY_MAX: i64 = 50_000;
+
 pub(super) struct Located {
     /// Those that exist or will exist, within the filter's times.
     pub offsets: Range<i64>,
@@ -59,7 +62,9 @@ pub(super) async fn locate(
             let end = end.unwrap_or(0);
             let high_watermark = high_watermarks.remove(&partition).transpose()?.flatten();
             let beyond = bound(1)?.unwrap_or(i64::MAX);
-            let offsets = bound(0)?.unwrap_or(end)..if is_page { beyond } else { beyond.max(end) };
+            let ends_early = is_page && end.saturating_sub(beyond) > SCANNED_ANYWAY_MAX;
+            let offsets =
+                bound(0)?.unwrap_or(end)..if ends_early { beyond } else { beyond.max(end) };
             Ok(Located { offsets, end, high_watermark: high_watermark.unwrap_or(end) })
         });
         (partition, located)

@@ -20,8 +20,8 @@ use super::matching::Matching;
 use super::{HELD_BYTES_MAX, KEPT_HIT_BYTES_MAX, Order, PAUSE, REFRESH_INTERVAL, Search};
 use ottla_client::cluster::Isolation;
 
-const LATE_RECORDS: &str = "records that were written more than an hour after the time of until: \
-    were not searched; a search from the oldest record on finds such late records too";
+const LATE_RECORDS: &str = "until: skipped the newer part of the topic, so late records (those \
+    with an old timestamp) may be missing. Search oldest first (--oldest-first) to include them";
 
 /// The responses of one round together, and a partition's part. A large batch may exceed both.
 const ROUND_BYTES_MAX: usize = 16 << 20;

@@ -53,6 +53,7 @@ pub(super) fn diagnose(evidence: &Evidence) -> Answer {
     };
     mirrors::mention(evidence, &mut finding);
     moves::mention(evidence, &mut finding);
+    queues::add_warnings(evidence, &mut finding);
     let mut also: Vec<Finding> = findings.collect();
     for finding in also.iter_mut().chain([&mut finding]) {
         finding.evidence.sort_by_key(|fact| fact.at_ms.unwrap_or(i64::MAX));

@@ -66,7 +66,7 @@ pub(super) fn capital(text: &str) -> String {
 }
 
 /// A command line. `{}` in the pattern stands for the next name.
-pub(super) fn command(pattern: &str, names: &[&str]) -> Option<String> {
+pub fn command(pattern: &str, names: &[&str]) -> Option<String> {
     // It would be taken for a flag, or could not be copied from a terminal.
     if names.iter().any(|name| name.starts_with('-') || name.contains(char::is_control)) {
         return None;

@@ -10,7 +10,7 @@ use clap_complete::Shell;
 use ottla_cli_records::profiles::Profiles;
 use ottla_common::oidc::SignOn;
 
-use super::definition;
+use super::{definition, singular};
 use crate::context::{Context, GlobalArguments, block_on};
 use crate::output::{Output, printable, refuse};
 
@@ -66,7 +66,12 @@ pub(crate) fn run(output: Output, arguments: &CompletionsArguments) -> anyhow::R
     };
     // Buffered, because `generate` panics on a write error, such as a closed pipe.
     let mut script = Vec::new();
-    clap_complete::generate(shell, &mut definition(), "ottla", &mut script);
+    // The generator leaves out hidden aliases.
+    let mut root = definition().mut_subcommands(|command| match singular(&command) {
+        Some(alias) => command.alias(None).visible_alias(alias),
+        None => command,
+    });
+    clap_complete::generate(shell, &mut root, "ottla", &mut script);
     let script = String::from_utf8(script)?;
     output.line(match shell {
         Shell::Bash => script.replacen(FUNCTION, &format!("{FUNCTION}{BASH_NAMES}"), 1),

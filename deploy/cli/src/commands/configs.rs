@@ -126,6 +126,17 @@ fn resource(kind: ResourceKind, name: &str) -> anyhow::Result<ConfigResource> {
 }
 
 fn print(output: Output, entries: &[ConfigEntry], all: bool) -> anyhow::Result<()> {
+    for entry in entries {
+        for (source, value) in entry.ignored() {
+            let owner = if source == ConfigSource::DynamicBroker { "it" } else { "all brokers" };
+            let setting = format!("{}={}", entry.name, value.unwrap_or("(secret)"));
+            eprintln!(
+                "Warning: the broker ignores {}, which is set for {owner}, because that \
+                 contradicts its other configs; change or unset it",
+                printable(&setting)
+            );
+        }
+    }
     let entries = entries.iter().filter(|entry| all || entry.source != ConfigSource::Default);
     output.rows(
         ["key", "value", "set by"],

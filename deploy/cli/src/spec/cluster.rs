@@ -137,10 +137,16 @@ fn own_values(
         _ if resource.name.is_empty() => ConfigSource::DynamicDefaultBroker,
         _ => ConfigSource::DynamicBroker,
     };
+    let ignored = entries.iter().filter_map(|entry| {
+        let (_, value) = entry.ignored().find(|(source, _)| *source == own)?;
+        Some((entry.name.clone(), unplaced(value?.to_owned())))
+    });
+    let mut values: BTreeMap<_, _> = ignored.collect();
     let entries = entries.into_iter().filter(|entry| entry.source == own && !entry.is_sensitive);
     // A broker's config also takes its source from a synonym, which is the key that was set.
     let is_set = |entry: &ConfigEntry| entry.synonyms.first().is_none_or(|it| it.1 == entry.name);
-    entries.filter(is_set).filter_map(|entry| Some((entry.name, unplaced(entry.value?)))).collect()
+    values.extend(entries.filter(is_set).filter_map(|it| Some((it.name, unplaced(it.value?)))));
+    values
 }
 
 async fn acls(admin: &Admin) -> Result<Option<BTreeMap<AclBinding, Line>>, ClientError> {

@@ -77,6 +77,25 @@ async fn a_user_with_the_name_of_a_role_draws_a_warning() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_config_that_a_broker_ignores_is_named_and_exported_but_not_described() {
+    const KEY: &str = "group.consumer.assignment.interval.ms";
+    let mut brokers = Brokers::start(1, &[]).await.unwrap();
+    let file = format!("brokers:\n  1:\n    {KEY}: 6s\n");
+    assert_eq!(apply(&brokers, &file, &[]).await.code, 0);
+    brokers.stop_broker(1).await.unwrap();
+    brokers.set_property("group.consumer.max.assignment.interval.ms", Some("2000"));
+    brokers.start_broker(1).await.unwrap();
+
+    let operator = Operator::new().await;
+    let described = operator.run(&brokers, &["configs", "describe", "broker", "1"]).await;
+    assert!(!described.stdout.contains(KEY), "{described:?}");
+    assert!(described.stderr.contains(&format!("ignores {KEY}=6000")), "{described:?}");
+    let exported = operator.run(&brokers, &["export"]).await;
+    assert!(exported.stdout.contains(&file), "{exported:?}");
+    brokers.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_file_is_previewed_applied_exported_and_pruned() {
     let brokers = Brokers::start(2, &GUARDED).await.unwrap();
     let preview = apply(&brokers, FILE, &["--dry-run"]).await;

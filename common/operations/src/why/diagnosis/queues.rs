@@ -1,6 +1,8 @@
 //! Share groups that have members and are behind all the same. The position of such a group is its
 //! first unfinished record, which can stand still while the records behind it are delivered.
 
+use std::collections::BTreeSet;
+
 use super::progress::behind;
 use crate::why::answer::{Cause, Finding};
 use crate::why::evidence::{Evidence, PartitionEvidence, QueueEvidence, names};
@@ -127,4 +129,14 @@ pub(super) fn delayed(evidence: &Evidence) -> Option<Finding> {
         count(lag, "record")
     ));
     Some(finding)
+}
+
+/// Adds what brokers report about a share group, such as invalid delays and lost dead letters.
+pub(super) fn add_warnings(evidence: &Evidence, to: &mut Finding) {
+    let Some(group) = evidence.group_name() else { return };
+    let start = format!("share group {group:?} ");
+    let reports = evidence.brokers.values().filter_map(|broker| broker.history.as_ref());
+    let warnings = reports.flat_map(|history| &history.warnings);
+    let own: BTreeSet<&String> = warnings.filter(|warning| warning.starts_with(&start)).collect();
+    own.into_iter().for_each(|warning| to.now(format!("A broker warns: {warning}")));
 }

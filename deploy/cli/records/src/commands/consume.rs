@@ -157,7 +157,8 @@ impl ConsumeArguments {
 
     /// In rpk and kcat, `-f` names the format. Here the format would be taken for a topic.
     fn check_topics(&self) -> anyhow::Result<()> {
-        match self.topics.iter().find(|topic| self.from_beginning && topic.contains('%')) {
+        let may_be_format = self.from_beginning && !self.regex;
+        match self.topics.iter().find(|topic| may_be_format && topic.contains('%')) {
             Some(text) => Err(misuse(format!(
                 "-f means --from-beginning; to set the format, write --format '{}'",
                 printable(text)
@@ -275,12 +276,10 @@ pub(crate) async fn run(context: &Context, arguments: &ConsumeArguments) -> anyh
         false => template.write(to, shown),
     };
     let write = |to: &mut dyn Write, shown: &Shown<'_>| decoding.write(to, shown, &write);
-    let finished = match (&queue, &arguments.group) {
-        (Some(queue), _) => {
-            if let Some(note) = queue_start::for_new_group(&cluster, queue).await {
-                eprintln!("Note: {}", printable(&note));
-            }
-            read_queue(&cluster, queue, write).await?
+    let finished = match (queue, &arguments.group) {
+        (Some(mut queue), _) => {
+            queue.note_if_empty = queue_start::note(&cluster, &queue).await;
+            read_queue(&cluster, &queue, write).await?
         }
         (None, Some(group)) => {
             let role = GroupRole::new(group, arguments.protocol);

@@ -4,6 +4,7 @@
 //! commands that stand in for Kafka's tools.
 
 mod creation;
+mod formatted_json;
 mod input;
 mod lines;
 mod placement;

@@ -65,7 +65,11 @@ pub(crate) async fn run(context: &Context, arguments: &HealthArguments) -> anyho
         {
             let (of_groups, of_bucket) =
                 tokio::join!(group_warnings(admin), bucket_warnings(admin));
-            warnings.extend(of_bucket.into_iter().chain(of_groups));
+            let is_of_bucket = |each: &_| matches!(each, HealthProblem::BucketUnreadable { .. });
+            if !report.problems.iter().any(is_of_bucket) {
+                warnings.extend(of_bucket);
+            }
+            warnings.extend(of_groups);
         }
         let Some(first) = report.problems.first() else {
             return print(context.output, &report, &warnings);

@@ -43,6 +43,8 @@ pub(crate) struct QueueReading {
     pub poll_records_max: i32,
     /// Stop when no record has arrived for this time.
     pub idle_timeout: Option<Duration>,
+    /// Printed if the first fetches from all leaders find nothing.
+    pub note_if_empty: Option<String>,
 }
 
 impl QueueReading {
@@ -57,6 +59,7 @@ impl QueueReading {
             records_max: None,
             poll_records_max: POLL_RECORDS_MAX,
             idle_timeout: None,
+            note_if_empty: None,
         }
     }
 }
@@ -99,6 +102,7 @@ async fn read_all(
     let mut idle_since = began;
     let (mut was_assigned, mut may_announce) = (false, true);
     let mut notices = Notices::default();
+    let mut note_if_empty = reading.note_if_empty.as_deref();
     let records_max = reading.records_max.unwrap_or(u64::MAX);
     let mut portion = if reading.follows_pipe { 1 } else { reading.poll_records_max };
     while finished.records < records_max {
@@ -124,6 +128,10 @@ async fn read_all(
         });
         notices.update(unreadable.clone());
         let Some(acquired) = polled else {
+            let is_empty = was_assigned && consumer.is_drained() && finished.records == 0;
+            if let Some(note) = note_if_empty.take_if(|_| is_empty) {
+                eprintln!("Note: {}", printable(note));
+            }
             let grace = if consumer.is_drained() { Duration::ZERO } else { IDLE_GRACE };
             let idle = idle_since.elapsed().checked_sub(grace);
             if idle.zip(reading.idle_timeout).is_some_and(|(idle, limit)| idle >= limit) {

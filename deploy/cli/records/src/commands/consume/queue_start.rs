@@ -1,53 +1,54 @@
-//! Explains why a new share group does not deliver the records that its topics already have.
+//! Explains why a share group delivers none of the records that a topic already had when the group
+//! first read it. It needs no permission beyond those of a worker.
 
 use std::time::Duration;
 
-use ottla_client::admin::{Admin, ConfigResource};
+use ottla_client::admin::Admin;
 use ottla_client::cluster::{Cluster, EARLIEST_TIMESTAMP, Isolation, LATEST_TIMESTAMP};
 use ottla_common::types::TopicPartition;
-use ottla_operations::configs::describe;
+use ottla_operations::why::command;
+use ottla_protocol::ErrorCode;
 use tokio::time::timeout;
 
 use super::QueueReading;
 
-const RESET: &str = "share.auto.offset.reset";
-
-/// The group's start waits for these requests, and must not hang for the sake of a note.
+/// The member's start waits for these requests, and must not hang for the sake of a note.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// `None` also if the cluster does not answer in time, or refuses this client.
-pub(super) async fn for_new_group(cluster: &Cluster, reading: &QueueReading) -> Option<String> {
-    let skips = timeout(LOOKUP_TIMEOUT, skips_records(cluster, reading)).await.ok()??;
+/// To be called before the member joins. The note applies if the member then receives nothing.
+pub(super) async fn note(cluster: &Cluster, reading: &QueueReading) -> Option<String> {
+    let topic = timeout(LOOKUP_TIMEOUT, new_topic(cluster, reading)).await.ok()??;
     let group = &reading.group;
-    skips.then(|| {
-        format!(
-            "share group {group} is new, so it starts at the end and skips the existing records. \
-             To read them, stop its members and run \"ottla groups reset {group} --to earliest \
-             --execute\". A group with {RESET}=earliest starts at the beginning"
-        )
-    })
+    let reset =
+        command("groups reset {} --share --topic {} --to earliest --execute", &[group, topic])?;
+    Some(format!(
+        "share group {group} has not read {topic} before, so it starts at the end, unless its \
+         share.auto.offset.reset says otherwise. To deliver the existing records, stop the group's \
+         members and run: {reset}"
+    ))
 }
 
-async fn skips_records(cluster: &Cluster, reading: &QueueReading) -> Option<bool> {
-    let admin = Admin::new(cluster.clone());
-    if !has_records(cluster, &reading.topics).await?
-        || admin.is_share_group(&reading.group).await.ok()?
-    {
-        return Some(false);
+/// The first topic that has records, and no position of the group.
+async fn new_topic<'a>(cluster: &Cluster, reading: &'a QueueReading) -> Option<&'a str> {
+    let offsets = match Admin::new(cluster.clone()).share_group_offsets(&reading.group).await {
+        Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => Default::default(),
+        offsets => offsets.ok()?,
+    };
+    for topic in &reading.topics {
+        let is_known =
+            offsets.iter().any(|(name, offset)| *name.topic == **topic && offset.start.is_some());
+        if !is_known && has_records(cluster, topic).await == Some(true) {
+            return Some(topic);
+        }
     }
-    let configs = describe(&admin, ConfigResource::group(reading.group.as_str())).await.ok()?;
-    let reset = configs.into_iter().find(|entry| entry.name == RESET)?.value?;
-    Some(reset.eq_ignore_ascii_case("latest"))
+    None
 }
 
-async fn has_records(cluster: &Cluster, topics: &[String]) -> Option<bool> {
-    let mut partitions = Vec::new();
-    for topic in topics {
-        let count = cluster.topic(topic).await.map_or(0, |found| found.partitions_count());
-        partitions.extend((0..count).map(|number| TopicPartition::new(topic.as_str(), number)));
-    }
+async fn has_records(cluster: &Cluster, topic: &str) -> Option<bool> {
+    let count = cluster.topic(topic).await.ok()?.partitions_count();
     let sum = async |timestamp: i64| {
-        let wanted: Vec<_> = partitions.iter().map(|name| (name.clone(), timestamp)).collect();
+        let wanted: Vec<_> =
+            (0..count).map(|number| (TopicPartition::new(topic, number), timestamp)).collect();
         let listed = cluster.list_offsets(&wanted, Isolation::ReadUncommitted).await;
         listed.into_iter().map(|(_, found)| found.ok()?.offset).sum::<Option<i64>>()
     };

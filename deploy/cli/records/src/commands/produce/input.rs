@@ -1,6 +1,7 @@
 //! Splits the input into records, on its own thread, because reads block. A chunk holds the
 //! complete records of one read; `ottla produce` and `kafka-console-producer` send them.
 
+use std::collections::VecDeque;
 use std::fs::File;
 use std::io::Read;
 use std::path::PathBuf;
@@ -85,6 +86,8 @@ impl Chunk {
 /// The chunks of files, or of standard input.
 pub(crate) struct Chunks {
     chunks: mpsc::Receiver<anyhow::Result<Chunk>>,
+    /// Received for a look ahead, and not yet returned.
+    ahead: VecDeque<anyhow::Result<Chunk>>,
 }
 
 impl Chunks {
@@ -105,12 +108,23 @@ impl Chunks {
                 drop(sender.blocking_send(Err(error)));
             }
         });
-        Self { chunks }
+        Self { chunks, ahead: VecDeque::new() }
     }
 
     /// The next chunk; `None` at the end.
     pub(crate) async fn next(&mut self) -> anyhow::Result<Option<Chunk>> {
-        self.chunks.recv().await.transpose()
+        match self.ahead.pop_front() {
+            Some(chunk) => chunk.map(Some),
+            None => self.chunks.recv().await.transpose(),
+        }
+    }
+
+    /// A later chunk of the present input, counted from 0. [`Self::next`] still returns it.
+    pub(super) async fn peek(&mut self, index: usize) -> Option<&Chunk> {
+        while self.ahead.len() <= index {
+            self.ahead.push_back(self.chunks.recv().await?);
+        }
+        self.ahead.get(index)?.as_ref().ok().filter(|chunk| !chunk.is_first)
     }
 }
 
@@ -193,7 +207,7 @@ mod tests {
         std::thread::spawn(move || {
             Reading::new("text", &delimiter, &sender).run(ChunkedReader(text, step)).unwrap();
         });
-        let mut chunks = Chunks { chunks };
+        let mut chunks = Chunks { chunks, ahead: VecDeque::new() };
         let mut records = Vec::new();
         while let Some(chunk) = chunks.next().await.unwrap() {
             records.extend(chunk.records().map(|r| String::from_utf8_lossy(r).into_owned()));

@@ -5,18 +5,13 @@ use bytes::Bytes;
 use ottla_client::producer::ProducerRecord;
 use ottla_common::quantities::count_of;
 use ottla_operations::record_text::JsonRecord;
-use serde::de::IgnoredAny;
 
+use super::formatted_json;
 use super::placement::Placement;
 use super::{
     Chunks, Delimiter, IN_1970, InputFormat, ProduceArguments, Sender, from_stdin, in_seconds,
     is_in_1970,
 };
-
-const FORMATTED_JSON: &str = "the input is JSON that spans several lines, but each line would \
-    become a record. For one record per array element, pipe the input through jq -c '.[]'; for one \
-    per object, through jq -c '.'. --whole writes a file as one record, and --input-format lines \
-    writes the lines as they are";
 
 /// Lines with the same oddity: how many, and where the first one is.
 #[derive(Default)]
@@ -95,8 +90,8 @@ impl<'a> Lines<'a> {
         let (mut number, mut has_text) = (0, false);
         while let Some(chunk) = next {
             if chunk.is_first {
-                if may_be_document && is_formatted_json(chunk.records()) {
-                    anyhow::bail!("{}: {FORMATTED_JSON}", chunk.place(1));
+                if may_be_document {
+                    formatted_json::refuse(&chunk, &mut chunks).await?;
                 }
                 (number, self.held) = (0, Odd::default());
             }
@@ -190,17 +185,6 @@ impl<'a> Lines<'a> {
     }
 }
 
-/// Whether the lines begin an array or an object that continues on the second one.
-fn is_formatted_json<'a>(lines: impl Iterator<Item = &'a [u8]>) -> bool {
-    let mut lines = lines.map(<[u8]>::trim_ascii).filter(|line| !line.is_empty());
-    let (Some(first), Some(second)) = (lines.next(), lines.next()) else { return false };
-    let is_open = matches!(first, [b'[' | b'{'] | [b'[' | b'{', .., b'[' | b'{' | b',']);
-    // A broken record among JSON lines is followed by a whole one, with which it is no JSON.
-    let both = [first, b"\n", second].concat();
-    let continues = serde_json::from_slice::<IgnoredAny>(&both).err().is_none_or(|it| it.is_eof());
-    is_open && continues
-}
-
 /// Splits a line at the first separator.
 fn split_key<'a>(line: &'a [u8], separator: &[u8]) -> (Option<&'a [u8]>, &'a [u8]) {
     match line.windows(separator.len()).position(|window| window == separator) {
@@ -212,24 +196,6 @@ fn split_key<'a>(line: &'a [u8], separator: &[u8]) -> (Option<&'a [u8]>, &'a [u8
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn formatted_json_is_told_from_json_lines_and_logs() {
-        let is_formatted = |text: &str| is_formatted_json(text.lines().map(str::as_bytes));
-        for document in [
-            "[\n  {\n    \"a\": 1\n  }\n]",
-            "\n[\n\n{\"a\": 1},\n{\"a\": 2}\n]",
-            "[{\n\t\"a\": 1\n}]",
-            "[{\"a\": 1},\n {\"a\": 2}]",
-            "{\n  \"a\": 1\n}",
-            "[\n  1,\n  2\n]",
-        ] {
-            assert!(is_formatted(document), "{document}");
-        }
-        for lines in ["{", "[1, 2]\n[3]", "{}\n{}", "{\n{\"a\": 1}", "[INFO] a,\n[INFO] b", ""] {
-            assert!(!is_formatted(lines), "{lines}");
-        }
-    }
 
     #[test]
     fn a_line_is_split_at_the_first_separator() {
