@@ -42,7 +42,7 @@ HEAD = """\
 # Metrics
 
 What brokers and coordinators answer at `/metrics`. [Monitoring](../operate/monitoring.md) says how to collect it, and has dashboards
-and alerts. `tests/manual/metrics.py FOLDER --write` generates this page from running servers.
+and alerts. `tests/manual/metrics.py DIR --write` generates this page from running servers.
 
 Times are in seconds, and sizes in bytes. Counters begin at 0 when the server starts. A histogram has the series `_bucket`, `_sum` and `_count`.
 """
