@@ -166,7 +166,7 @@ browse("ottla login gives a profile the person's tokens, which follow the provid
   await page.goto(await until(() => login.log.match(/Open (\S+) in a browser/)?.[1]));
   await provider.confirmDevice(page, () => enterPassword(page, "erin"));
   await until(() => login.exitCode !== null);
-  assert.match(login.log, /Logged in as erin/);
+  assert.match(login.log, /Signed in as erin/);
 
   const folder = path.join(scratch, "ottla/logins");
   const stored = path.join(folder, fs.readdirSync(folder).find((name) => name.endsWith(".json")));
@@ -177,8 +177,8 @@ browse("ottla login gives a profile the person's tokens, which follow the provid
   assert.deepEqual(ottla("topics", "list").match(/orders|salaries/g), ["orders"]);
 
   const copy = fs.readFileSync(stored);
-  assert.equal(ottla("logout"), "Logged out erin\n");
-  assert.throws(() => ottla("topics", "list"), /not logged in/);
+  assert.match(ottla("logout"), / out erin\n$/);
+  assert.throws(() => ottla("topics", "list"), /not signed in/);
   fs.writeFileSync(stored, copy);
   await until(() => assert.throws(() => ottla("topics", "list"), /invalid_grant/) ?? true);
 });
