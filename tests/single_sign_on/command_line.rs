@@ -23,7 +23,7 @@ async fn commands_act_as_the_person_from_login_to_logout() {
     assert!(said.contains("WDJB-MJHT") && said.ends_with("Signed in as alice\n"), "{said}");
     let topics = outcome(&site, "topics list").unwrap();
     assert!(topics.contains("orders") && !topics.contains("salaries"), "{topics}");
-    assert_eq!(outcome(&site, "logout").unwrap(), "Logged out alice\n");
+    assert_eq!(outcome(&site, "logout").unwrap(), "Signed out alice\n");
     assert!(site.provider.state.lock().live.is_empty());
     assert_says(outcome(&site, "topics list").unwrap_err(), "not signed in");
     assert_eq!(outcome(&site, "logout").unwrap(), "Not signed in\n");

@@ -127,7 +127,7 @@ impl SignOn {
     pub async fn log_out(&self) -> Result<Option<PersonTokens>, OidcError> {
         let running = {
             let mut state = self.state.lock();
-            state.end = Some(OidcError::LoggedOut("you have logged out".to_owned()));
+            state.end = Some(OidcError::LoggedOut("you have signed out".to_owned()));
             state.running.clone()
         };
         if let Some(mut refresh) = running {

@@ -2,6 +2,8 @@
 //! keeps its secret, and a mask is never stored. No error quotes a value. Pure.
 
 use std::collections::BTreeSet;
+use std::hash::{BuildHasher, RandomState};
+use std::sync::LazyLock;
 
 use super::Config;
 use super::definition::{ConnectorDefinition, INITIAL_STATE, is_masked};
@@ -36,6 +38,12 @@ impl StoredConfig {
         format!("{:#}", serde_json::json!(shown_config(&self.config)))
     }
 
+    /// Changes with any value, also a hidden one. It is keyed, so that it confirms no guess.
+    pub fn fingerprint(&self) -> u64 {
+        static KEY: LazyLock<RandomState> = LazyLock::new(RandomState::new);
+        KEY.hash_one(&self.config)
+    }
+
     /// `text` is the whole new config, as JSON or properties.
     pub fn edit(&self, text: &str) -> Result<EditedConfig, String> {
         let ConnectorDefinition { config: mut typed, warnings, .. } =
@@ -49,7 +57,7 @@ impl StoredConfig {
         let mut changed = typed.clone();
         changed.retain(|key, _| !kept.contains_key(key));
         check_changed(&changed)?;
-        check_kept(&kept, &shown, &changed)?;
+        check_kept(&kept, &shown, &typed)?;
 
         // Masked without the stored secrets, so that a preview cannot confirm a guess at them.
         let after = shown_config(&typed);
@@ -81,7 +89,7 @@ fn check_changed(changed: &Config) -> Result<(), String> {
 }
 
 /// Refuses to keep a secret that the edit would expose.
-fn check_kept(kept: &Config, shown: &Config, changed: &Config) -> Result<(), String> {
+fn check_kept(kept: &Config, shown: &Config, typed: &Config) -> Result<(), String> {
     let hidden = kept.iter().filter(|(key, value)| shown.get(*key) != Some(value));
     let hidden: Vec<&String> = hidden.map(|(key, _)| key).collect();
     // A value may be hidden only because it contains a password that this edit replaces.
@@ -90,7 +98,9 @@ fn check_kept(kept: &Config, shown: &Config, changed: &Config) -> Result<(), Str
         return Err(format!("{key:?} contains a secret that you changed; enter its value again"));
     }
     let redirects = |key: &&String| *key == "connector.class" || names_server(key);
-    match changed.keys().find(redirects) {
+    // Without an address, a connector uses its default one, so removals count too.
+    let mut differing = typed.keys().chain(shown.keys()).filter(|key| !kept.contains_key(*key));
+    match differing.find(redirects) {
         Some(key) if !hidden.is_empty() => Err(format!(
             "changing {key:?} could send hidden values to another server; enter these again: {}",
             hidden.iter().map(|key| format!("{key:?}")).collect::<Vec<_>>().join(", ")
@@ -134,6 +144,15 @@ mod tests {
     }
 
     #[test]
+    fn the_fingerprint_follows_hidden_values() {
+        let mut changed = stored();
+        assert_eq!(changed.fingerprint(), stored().fingerprint());
+        changed.config.insert("db.url".to_owned(), "jdbc:x://db/shop?password=new".to_owned());
+        assert_eq!(changed.masked_json(), stored().masked_json());
+        assert_ne!(changed.fingerprint(), stored().fingerprint());
+    }
+
+    #[test]
     fn secrets_can_be_replaced_and_removed_without_being_shown() {
         let edited = stored().edit("connector.class=C\ndb.password=hush-5678").unwrap();
         assert_eq!(edited.new.config.len(), 3);
@@ -151,6 +170,9 @@ mod tests {
             ("password\": \"[hidden]", "password\": \"new", "\"db.user\" contains a secret"),
             ("db/shop?[hidden]", "other/shop", "enter these again: \"db.password\", \"db.user\""),
             ("\"topics\"", "\"proxy.host\"", "to another server"),
+            ("\"topics\"", "\"snowflake.url.name\"", "to another server"),
+            ("\"topics\"", "\"contactPoints\"", "to another server"),
+            ("\"db.url\": \"jdbc:x://db/shop?[hidden]\",", "", "changing \"db.url\""),
             ("\"C\"", "\"D\"", "to another server"),
             ("\"a\"", "\"b\"", "cannot be renamed"),
             ("\"topics\"", "\"initial_state\"", "only to a new connector"),

@@ -46,10 +46,11 @@ fn has_secret_word(key: &str) -> bool {
 /// Whether a key looks as if it decides where a connector connects to.
 pub(super) fn names_server(key: &str) -> bool {
     let key = key.to_ascii_lowercase();
-    let last = key.rsplit(['.', '_', '-']).next().unwrap_or_default();
-    let hosts = ["host", "hostname", "hosts", "port", "server", "servers"];
-    key.ends_with("connection.string")
-        || ADDRESS_WORDS.split(' ').chain(hosts).any(|word| word == last)
+    let parts = "address broker connection.name connection.string contact endpoint host instance \
+                 node proxy server url";
+    let mut words = key.split(['.', '_', '-']);
+    parts.split(' ').any(|part| key.contains(part))
+        || words.any(|word| word == "port" || word.ends_with("uri") || word.ends_with("uris"))
 }
 
 fn is_boolean(value: &str) -> bool {

@@ -63,5 +63,5 @@ pub(crate) async fn log_out(context: &Context) -> anyhow::Result<()> {
     if !revoked.context("deleted the tokens here, but a copy of them would still work")? {
         eprintln!("Warning: the identity provider revokes no tokens, so a copy would still work");
     }
-    context.output.done(format_args!("Logged out {}", printable(&tokens.name)))
+    context.output.done(format_args!("Signed out {}", printable(&tokens.name)))
 }

@@ -56,7 +56,7 @@ pub(super) async fn edit(visit: &Visit, form: &mut Form) -> Outcome<Plan> {
     let stored = client.stored_config(&name).await?;
     form.begin(&format!("Edit connector {name}"), "Save", &links::connector(&name));
     let masked = stored.masked_json();
-    let is_outdated = form.is_outdated(&masked);
+    let is_outdated = form.is_outdated(stored.fingerprint());
     let hint = "Leave a value with [hidden] as it is to keep it, or replace the whole value.";
     let text =
         form.area(field("config", "Config").starting_with(&masked).required().hint(hint), 16);

@@ -3,8 +3,9 @@
 use futures_util::FutureExt;
 use ottla_client::admin::{Admin, ConfigResource};
 use ottla_common::kafka_client::ClientError;
+use ottla_common::mirror::status::LinkStatus;
 use ottla_common::types::TopicPartition;
-use ottla_operations::configs;
+use ottla_operations::{configs, mirror};
 use ottla_protocol::error_code::ErrorCode;
 
 use super::form::{Done, Form, Plan, effect};
@@ -24,6 +25,7 @@ pub(super) async fn empty(visit: &Visit, form: &mut Form) -> Outcome<Plan> {
         let reason = format!("topic {name} cannot be emptied: it is internal to the brokers");
         return Err(Failure::invalid(&reason));
     }
+    check_not_mirrored(&visit.snapshot().mirrors, &name)?;
     let admin = visit.admin().await?;
     if is_compact_only(&admin, &name).await {
         return Err(compact_only(&name));
@@ -31,6 +33,7 @@ pub(super) async fn empty(visit: &Visit, form: &mut Form) -> Outcome<Plan> {
     form.begin(&format!("Empty topic {name}"), "Empty topic", &links::topic(&name));
     form.note("Deletes all records, including those that arrive before you confirm.");
     form.note("The records do not go to the trash. The topic, its configs and end offsets stay.");
+    form.note("An open transaction loses the records it has written, and can still commit.");
     form.confirm(&name);
     let effects = topic.logs.iter().enumerate().map(|(number, log)| {
         let before = log.offsets().map_or("unknown".to_owned(), records_at_most);
@@ -48,6 +51,18 @@ pub(super) async fn empty(visit: &Visit, form: &mut Form) -> Outcome<Plan> {
     let command = visit.command("topics trim").argument(&name).flag("--before", "end").text();
     let (effects, warning) = (effects.collect(), Some(warnings.join(" ")));
     Ok(Plan { effects, warning, command, run: delete_records(admin, name).boxed() })
+}
+
+/// A mirror does not copy deleted records again, so a later promotion would lack them.
+fn check_not_mirrored(links: &[LinkStatus], name: &str) -> Outcome<()> {
+    match mirror::find_topic(links, name).filter(|(_, topic)| !topic.state.is_open()) {
+        Some((link, _)) => Err(Failure::invalid(&format!(
+            "topic {name} cannot be emptied: it is a copy made by mirror {}, which would not copy \
+             the records again. Promote the topic first, or empty it at the source",
+            link.name
+        ))),
+        None => Ok(()),
+    }
 }
 
 /// False if the user may not read the configs. The brokers then refuse the deletion themselves.
@@ -106,6 +121,9 @@ fn check_emptied(name: &str, total: usize, mut failed: Vec<(i32, ClientError)>) 
 
 #[cfg(test)]
 mod tests {
+    use ottla_common::mirror::MirrorState;
+    use ottla_common::mirror::status::MirrorTopicStatus;
+
     use super::*;
 
     fn report(total: usize, partitions: &[i32], code: ErrorCode) -> String {
@@ -122,6 +140,17 @@ mod tests {
         assert!(message.starts_with(expected), "{message}");
         let many: Vec<i32> = (0..50).collect();
         assert!(report(50, &many, ErrorCode::RequestTimedOut).contains("19, and 30 more"));
+    }
+
+    #[test]
+    fn a_mirrors_copy_cannot_be_emptied_until_it_is_promoted() {
+        for (state, is_allowed) in [(MirrorState::Mirroring, false), (MirrorState::Promoted, true)]
+        {
+            let topic = MirrorTopicStatus { name: "orders".into(), state, ..Default::default() };
+            let links = [LinkStatus { topics: vec![topic], ..Default::default() }];
+            assert_eq!(check_not_mirrored(&links, "orders").is_ok(), is_allowed);
+            assert!(check_not_mirrored(&links, "other").is_ok());
+        }
     }
 
     #[test]

@@ -1,7 +1,5 @@
 //! The form of a change, and its plan. Declaring a field returns the field's value.
 
-use std::hash::{DefaultHasher, Hash, Hasher};
-
 use futures_util::future::BoxFuture;
 use maud::{Markup, html};
 use ottla_common::http::Parameters;
@@ -169,11 +167,9 @@ impl Form {
         is_on
     }
 
-    /// Whether `state` differs from when the form was last rendered. It must contain no secret.
-    pub(super) fn is_outdated(&mut self, state: &str) -> bool {
-        let mut hasher = DefaultHasher::new();
-        state.hash(&mut hasher);
-        let digest = hasher.finish().to_string();
+    /// Whether what the form edits has changed since the form was last rendered.
+    pub(super) fn is_outdated(&mut self, fingerprint: u64) -> bool {
+        let digest = fingerprint.to_string();
         self.fields.0 += &html! { input type="hidden" name=(STATE) value=(digest); }.0;
         self.input.get(STATE).is_some_and(|seen| seen != digest)
     }

@@ -33,7 +33,8 @@ fn first_lines(chunk: &Chunk) -> impl Iterator<Item = Vec<u8>> {
 }
 
 fn is_open(line: &[u8]) -> bool {
-    matches!(line, [b'[' | b'{'] | [b'[' | b'{', .., b'[' | b'{' | b','])
+    matches!(line.first(), Some(b'[' | b'{'))
+        && serde_json::from_slice::<IgnoredAny>(line).is_err_and(|error| error.is_eof())
 }
 
 /// A broken record among JSON lines is followed by a whole one, with which it is not JSON.
@@ -55,6 +56,7 @@ mod tests {
             (r#"[{"a": 1},"#, r#"{"a": 2}]"#, true),
             ("{", r#""a": 1"#, true),
             ("[", "1,", true),
+            (r#"[{"a": 1}"#, r#",{"a": 2}]"#, true),
             ("[1, 2]", "[3]", false),
             ("{}", "{}", false),
             ("{", r#"{"a": 1}"#, false),
