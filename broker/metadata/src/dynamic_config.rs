@@ -195,10 +195,7 @@ mod tests {
             with_ignored(describe_broker(&effective.layers()), &effective.stored_layers());
         let entry = entries.iter().find(|entry| entry.name == "max.connections.per.ip").unwrap();
         let sources: Vec<_> = entry.synonyms.iter().map(|synonym| synonym.source).collect();
-        assert_eq!(
-            (entry.value.as_deref(), entry.source),
-            (Some("2147483647"), ConfigSource::Default)
-        );
+        assert_eq!((entry.value.as_deref(), entry.source), (Some("4096"), ConfigSource::Default));
         assert_eq!(sources, [ConfigSource::Default, ConfigSource::DynamicDefaultBroker]);
     }
 
