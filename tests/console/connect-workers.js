@@ -54,7 +54,7 @@ test("what is wrong with TLS or the login is named", () => {
     [[TRUST[0], "connect.ssl.truststore.password=hush-wrong"], /its password is another/],
     [[...TLS, LOGIN], /not valid for name/, url.replace("127.0.0.1", "localhost")],
     [[...TLS, LOGIN, "connect.ssl.endpoint.identification.algorithm="], /Invalid SNI/, url.replace("127.0.0.1", "localhost")],
-    [TLS, /asks for a login/],
+    [TLS, /requires authentication/],
     [[...TLS, `${LOGIN}2`], /has refused the user/],
     [[...TLS, "connect.bearer.auth.token=hush"], /has refused the user/],
     [[...TLS, LOGIN, "connect.bearer.auth.token=hush"], /not both/],
