@@ -20,7 +20,7 @@ use ring::digest::{SHA256, digest};
 use ring::signature::{Ed25519KeyPair, KeyPair};
 use serde_json::{Value, json};
 
-pub(crate) const CLIENT_SECRET: &str = "hush:+secret";
+pub(crate) const CLIENT_SECRET: &str = "hush-hush:+secret";
 pub(crate) const KEY_SEED: u8 = 1;
 
 pub(crate) struct Provider {
@@ -161,7 +161,8 @@ impl Provider {
     #[track_caller]
     pub(crate) fn assert_no_secret_in(&self, text: &str) {
         let secrets = self.state.lock().secrets.clone();
-        for secret in secrets.iter().map(String::as_str).chain(["hush"]) {
+        // The start of the client secret, long enough not to occur in a random ID.
+        for secret in secrets.iter().map(String::as_str).chain(["hush-hush"]) {
             assert!(!text.contains(secret), "{secret} is in: {text}");
         }
     }
@@ -230,7 +231,7 @@ impl Provider {
 
     fn respond(&self, request: &HttpRequest) -> HttpResponse {
         let state = &mut *self.state.lock();
-        let password = Secret::new("hush%3A%2Bsecret".to_owned());
+        let password = Secret::new("hush-hush%3A%2Bsecret".to_owned());
         let form = request.form();
         let named = (form.get("client_id"), form.get("client_secret"));
         let is_client = match state.discovery.get("token_endpoint_auth_methods_supported") {
