@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
-# Runs the measurements of docs/reference/performance.md one after the other, on one build. It takes about 80 minutes on an idle
-# machine with two cores. The disk models need root. Each measurement writes RESULTS/NAME.txt, and two of them draw the page's charts.
+# Runs the measurements of docs/reference/performance.md one after the other, on one build. It takes two to three hours on an idle
+# machine with two cores. The disk models need root, and `sql` needs DuckDB. Each measurement writes RESULTS/NAME.txt, and two of
+# them draw the page's charts.
 # usage: all.sh BINARIES RESULTS [NAME...]
 set -euo pipefail
 usage="usage: all.sh BINARIES RESULTS [NAME...]"
@@ -28,12 +29,14 @@ measure throughput ./one_broker.py "${ottla[@]}" --chart "$results/performance.s
 measure latency ./steady.py "${ottla[@]}" --mb 10 50 --chart "$results/steady.svg"
 measure latency-1000 ./steady.py "${ottla[@]}" --partitions 1000 --servers ottla kafka
 measure background ./steady.py "${ottla[@]}" --jobs compaction cold-reader deletion --rounds 1
+measure background-lasting ./steady.py "${ottla[@]}" --jobs everything --seconds 300 --servers ottla --rounds 1 --attempts 1
 measure background-3 ./steady.py "${ottla[@]}" --jobs everything --brokers 3 --mb 15 --seconds 300 --rounds 1 --attempts 1
 measure replication ./compare_replication.py --binaries "$binaries" "${kafka[@]}" --only ottla --seconds 10 --warm-up 5 \
     --parts load failover --partitions 12 1200 --failover 1000
 measure distance ./production.py "${ottla[@]}" --parts kafka
 measure disks ./production.py "${ottla[@]}" --awake --parts capped spinning
 measure partitions ./partitions.py "${ottla[@]}" --rounds 3
+measure tls ./compare_tls.py "${ottla[@]}" "${kafka[@]}" --rounds 3 --seconds 4
 measure queues ./share.py "${ottla[@]}" "${kafka[@]}" --records 3000000 --members 1 10
 measure transactions ./compare_transactions.py "${ottla[@]}" "${kafka[@]}" --rounds 3 --seconds 10 --intervals 10
 measure coordinators ./compare_zookeeper.py --coordinator "$binaries/ottla-coordinator" --load "$binaries/zookeeper-load" \
