@@ -14,7 +14,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, Fuse, FusedFuture as _};
 use ottla_common::cluster_tree::InvalidValue;
@@ -33,6 +33,8 @@ use super::image::{Delta, MetadataImage};
 #[derive(Clone, Debug)]
 pub struct ImageHandle {
     image: Arc<ArcSwap<MetadataImage>>,
+    /// A later image whose publication waits for a stalled disk.
+    delayed: Arc<ArcSwapOption<MetadataImage>>,
     /// The zxid of the published image; -1 before the first.
     zxid: watch::Receiver<Zxid>,
     repetition: Arc<Notify>,
@@ -41,6 +43,26 @@ pub struct ImageHandle {
 impl ImageHandle {
     pub fn load(&self) -> Arc<MetadataImage> {
         self.image.load_full()
+    }
+
+    /// The image in which to look up other brokers' leaderships. Unlike [`Self::load`], it does not
+    /// wait for a stalled disk, so this broker's partitions may lack its roles and configs.
+    pub fn load_for_routing(&self) -> Arc<MetadataImage> {
+        // In this order, since a delayed image is dropped only after it was published.
+        let delayed = self.delayed.load_full();
+        let published = self.load();
+        delayed.filter(|delayed| is_newer(delayed, &published)).unwrap_or(published)
+    }
+
+    pub fn set_delayed(&self, image: Arc<MetadataImage>) {
+        self.delayed.store(Some(image));
+    }
+
+    /// Frees the delayed image once the published one has caught up.
+    pub fn drop_outdated_delayed(&self) {
+        if self.delayed.load_full().is_some_and(|delayed| !is_newer(&delayed, &self.load())) {
+            self.delayed.store(None);
+        }
     }
 
     /// Has the newest image applied and published again, when what it waited for has happened.
@@ -75,6 +97,10 @@ impl ImageHandle {
     }
 }
 
+fn is_newer(image: &MetadataImage, other: &MetadataImage) -> bool {
+    (image.rewinds, image.zxid) > (other.rewinds, other.zxid)
+}
+
 #[derive(Debug)]
 pub struct ImagePublisher {
     image: Arc<ArcSwap<MetadataImage>>,
@@ -87,8 +113,12 @@ pub fn image_channel() -> (ImagePublisher, ImageHandle) {
     let image = Arc::new(ArcSwap::from_pointee(MetadataImage::default()));
     let (sender, receiver) = watch::channel(Zxid(-1));
     let repetition = Arc::new(Notify::new());
-    let handle =
-        ImageHandle { image: image.clone(), zxid: receiver, repetition: repetition.clone() };
+    let handle = ImageHandle {
+        image: image.clone(),
+        delayed: Arc::default(),
+        zxid: receiver,
+        repetition: repetition.clone(),
+    };
     (ImagePublisher { image, zxid: sender, repetition }, handle)
 }
 

@@ -35,6 +35,7 @@ use crate::replication::background::disk_watch::DiskWatch;
 use crate::replication::background::impairment_watch::ImpairmentWatch;
 use crate::replication::background::isr_changes::IsrKeeper;
 use crate::replication::background::log_audit::{AuditInputs, LogAudit};
+use crate::replication::background::redirection::Redirection;
 use crate::replication::background::repairs::Repairs;
 use crate::replication::background::resignation::{KeptLogs, Resignation};
 use crate::replication::background::scrub::Scrubber;
@@ -168,6 +169,13 @@ pub(crate) fn take_up_duties(
         timeout_ms: parts.config.replication.log_dir_stall_timeout_ms,
     };
     disk_watch.start(background);
+    let redirection = Redirection {
+        broker_id: parts.broker_id,
+        seen: seen.clone(),
+        applied: parts.image.clone(),
+        replicas: parts.replicas.clone(),
+    };
+    background.spawn(redirection.run(background.clone()));
     let impairment_watch = ImpairmentWatch {
         client: client.clone(),
         peers: parts.peers.for_purpose(Purpose::Pings),

@@ -60,7 +60,7 @@ pub(crate) struct Built {
     pub parts: Arc<Parts>,
     pub limits: ListenerLimits,
     /// The newest state of the tree, whether or not this broker has applied it.
-    /// For the controller and the registrar; everything else reads `parts.image`, which shows a
+    /// For tasks that must not wait for the disks, such as the controller. `parts.image` shows a
     /// change only after the replicas have applied it.
     pub seen: ImageHandle,
 }

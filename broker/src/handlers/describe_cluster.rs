@@ -82,6 +82,7 @@ pub(crate) fn handle(
     context: &Context,
     request: &DescribeClusterRequest,
 ) -> DescribeClusterResponse {
+    let context = &context.clone().for_routing();
     let refused = |error: ErrorCode, message: String| DescribeClusterResponse {
         error_code: error.code(),
         error_message: Some(message.into()),

@@ -34,6 +34,7 @@ pub(crate) fn handle(
     context: &Context,
     request: DescribeTopicPartitionsRequest,
 ) -> DescribeTopicPartitionsResponse {
+    let context = &context.clone().for_routing();
     let asked: BTreeSet<&str> = if request.topics.is_empty() {
         let names = context.image.topics.keys().map(|name| &**name);
         names

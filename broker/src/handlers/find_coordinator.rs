@@ -40,6 +40,7 @@ fn topic_of(context: &Context, key_type: i8) -> Option<InternalTopic> {
 }
 
 pub(crate) fn handle(context: Context, request: FindCoordinatorRequest) -> Served {
+    let context = context.for_routing();
     match topic_of(&context, request.key_type) {
         Some(topic)
             if context.image.topic(topic.name()).is_none()
@@ -47,7 +48,7 @@ pub(crate) fn handle(context: Context, request: FindCoordinatorRequest) -> Serve
         {
             Served::Later(Box::pin(async move {
                 // The client asks again, whether or not the creation has succeeded by then.
-                let context = context.with_internal_topic(topic).await;
+                let context = context.with_internal_topic(topic).await.for_routing();
                 context.reply(respond(&context, &request))
             }))
         }
@@ -127,7 +128,7 @@ fn leader(
     let available = || {
         let topic = context.image.topic(topic.name())?;
         let partitions = i32::try_from(topic.partitions.len()).ok()?;
-        let leader = topic.partition(partition_for(key, partitions))?.leader?;
+        let (leader, _) = context.leader_of(&topic.name, partition_for(key, partitions))?;
         context.reachable_broker(leader)
     };
     let text = "The coordinator is not available.";

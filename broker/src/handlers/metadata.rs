@@ -50,6 +50,7 @@ const TOPIC_IDS_FROM: i16 = 12;
 const CREATION_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) fn handle(context: Context, mut request: MetadataRequest) -> Served {
+    let context = context.for_routing();
     if let Some(topics) = &mut request.topics {
         keep_first(topics, identity);
     }
@@ -61,7 +62,7 @@ pub(crate) fn handle(context: Context, mut request: MetadataRequest) -> Served {
     Served::Later(Box::pin(async move {
         let created = create(&context, missing).await;
         // The request's metadata snapshot predates the new topics.
-        let context = Context { image: context.parts.image.load(), ..context };
+        let context = context.for_routing();
         context.reply(respond(&context, &request, &created))
     }))
 }

@@ -304,6 +304,7 @@ impl<M: StateMachine> Runtime<M> {
             let leads = shard.partition.leads_for_sure();
             if !leads {
                 shard.postpone(now_ms.saturating_sub(checked_ms));
+                shard.release_if_replaced();
             }
             checked_ms = now_ms;
             let Some(deadline_ms) = shard.next_deadline() else { return };

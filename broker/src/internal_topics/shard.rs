@@ -105,6 +105,17 @@ impl<M: StateMachine> Shard<M> {
         self.changed.notify_one();
     }
 
+    /// Answers parked requests with NOT_COORDINATOR if another leader was elected. The image that
+    /// closes the shard can be late, because of a stalled disk or unreachable coordinators.
+    pub(crate) fn release_if_replaced(&self) {
+        let successor = self.partition.leading().and_then(|leading| leading.successor());
+        if successor.is_some()
+            && let State::Active(active) = &mut *self.state.lock()
+        {
+            active.parked.clear();
+        }
+    }
+
     /// Runs one turn and carries out its decision.
     pub(crate) fn turn<T>(
         &self,

@@ -25,6 +25,7 @@ use ottla_storage::log_manager::{LogManager, LogManagerConfig};
 use super::runtime::LEASE_LOOK_INTERVAL;
 use super::*;
 use crate::replication::replica_manager::{ReplicaManager, ReplicaManagerParts};
+use crate::replication::rules::leadership::succession::Successor;
 use crate::replication::throttle::Throttles;
 
 #[test]
@@ -263,6 +264,19 @@ async fn a_lost_leadership_closes_the_shard_and_a_new_one_loads_it_again() {
     world.lead(BROKER, 4);
     world.until(None).await;
     assert_eq!(world.count("a").await, 1);
+    world.stop().await;
+}
+
+#[tokio::test]
+async fn a_replaced_leader_releases_parked_requests_without_an_image() {
+    let mut world = World::in_folder(ottla_testing::folder());
+    world.lead(BROKER, 0);
+    world.until(None).await;
+    let parked = world.runtime.park(0, |_, _, _| {}).unwrap();
+    let partition = world.replicas.partition(CONSUMER_OFFSETS, 0).unwrap();
+    partition.step_aside(BROKER, Successor { leader_epoch: 1, leader: Some(BrokerId(2)) });
+    let answer = tokio::time::timeout(Duration::from_secs(60), parked.wait()).await;
+    assert_eq!(answer, Ok(Err(ErrorCode::NotCoordinator)));
     world.stop().await;
 }
 

@@ -5,6 +5,7 @@
 //!   which it detects with the record of its [`directories`].
 //! - [`disk_watch`] reports disks that hang or are full to the controller, and
 //!   [`impairment_watch`] what else makes this broker a poor leader. Both use `reports`.
+//! - [`redirection`] sends clients to the new leaders while a disk blocks this broker.
 //! - [`clocks`] compares this machine's clock with the others.
 //! - [`scrub`] looks for damage in the logs, and [`repairs`] replaces it from other replicas.
 //! - [`log_audit`] compares the logs with the tree.
@@ -17,6 +18,7 @@ pub(crate) mod housekeeping;
 pub(crate) mod impairment_watch;
 pub(crate) mod isr_changes;
 pub(crate) mod log_audit;
+pub(crate) mod redirection;
 pub(crate) mod repairs;
 mod reports;
 pub mod resignation;

@@ -92,7 +92,7 @@ impl Leader {
     /// of a read. THROTTLING_QUOTA_EXCEEDED if another broker has claimed the next append.
     /// REQUEST_TIMED_OUT if the outcome of an append is unknown.
     pub(super) async fn send(&self, request: LogRequest) -> Result<LogChunk, ErrorCode> {
-        let image = self.image.load();
+        let image = self.image.load_for_routing();
         let topic = image.topic_by_id(request.origin.topic_id);
         let leader = topic.and_then(|topic| topic.partition(0)?.leader);
         let leader = leader.ok_or(ErrorCode::LeaderNotAvailable)?;

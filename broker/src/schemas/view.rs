@@ -129,7 +129,7 @@ impl Views {
 
     /// The leadership that the image shows; `None` if there is no topic.
     fn origin(&self) -> Result<Option<Origin>, ApiError> {
-        let image = self.image.load();
+        let image = self.image.load_for_routing();
         let Some(topic) = image.topic(&self.topic) else {
             return match image.is_topic_missing(&self.topic) {
                 true => Err(unavailable(&self.topic, ErrorCode::LeaderNotAvailable)),

@@ -144,7 +144,7 @@ impl StateClient {
     }
 
     async fn image_with_topic(&self) -> Arc<MetadataImage> {
-        let image = self.image.load();
+        let image = self.image.load_for_routing();
         if image.topic(SHARE_GROUP_STATE).is_some() {
             return image;
         }
@@ -152,7 +152,7 @@ impl StateClient {
         if let Ok(Err(error)) = timeout(RETRY_TIME_MAX, creating).await {
             debug!(%error, "cannot create {SHARE_GROUP_STATE}");
         }
-        self.image.load()
+        self.image.load_for_routing()
     }
 
     /// Makes calls on one broker, and stores the answers that are final.

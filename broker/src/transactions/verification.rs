@@ -141,7 +141,7 @@ impl Verifier {
     }
 
     fn leader_of(&self, state_partition: i32) -> Result<BrokerId, ErrorCode> {
-        let image = self.image.load();
+        let image = self.image.load_for_routing();
         let topic = image.topic(TRANSACTION_STATE);
         let partition = topic.and_then(|topic| topic.partition(state_partition));
         partition.and_then(|found| found.leader).ok_or(ErrorCode::CoordinatorNotAvailable)

@@ -14,8 +14,14 @@ use ottla_metadata::image::{MetadataImage, PartitionImage};
 use ottla_operations::health::HealthReport;
 use ottla_operations::why::{Cause, Subject, WhyOptions, explain};
 use ottla_operations::{healing, moves};
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::fetch::FetchRequest;
+use ottla_protocol::messages::fetch::request::{FetchPartition, FetchTopic};
+use ottla_protocol::messages::find_coordinator::FindCoordinatorRequest;
+use ottla_protocol::messages::metadata::MetadataRequest;
 use ottla_storage::disk::files::{FaultHook, FileOperation, FileSystem, Verdict};
 use ottla_tests::brokers::Brokers;
+use ottla_tests::raw::RawClient;
 use parking_lot::Mutex;
 
 use super::lost_coordinators::get;
@@ -26,6 +32,8 @@ const TOPIC: &str = "orders";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fault {
     SyncsHang,
+    /// Those of directories too.
+    AllSyncsHang,
     Frozen,
     Full,
 }
@@ -45,6 +53,10 @@ impl FaultHook for Disks {
         loop {
             match (self.fault_at(path), operation) {
                 (Some(Fault::SyncsHang), FileOperation::SyncData)
+                | (
+                    Some(Fault::AllSyncsHang),
+                    FileOperation::SyncData | FileOperation::SyncFolder,
+                )
                 | (Some(Fault::Frozen), FileOperation::Write) => {
                     std::thread::sleep(Duration::from_millis(10));
                 }
@@ -150,6 +162,16 @@ impl Site {
         self.until("broker 1 leads again", |it| it.leader == Some(BrokerId(1))).await;
     }
 
+    /// The error code of a consumer's fetch of partition 0.
+    async fn fetch_from(&self, broker: i32) -> i16 {
+        let partitions = vec![FetchPartition::default()];
+        let topics = vec![FetchTopic { topic: TOPIC.into(), partitions, ..Default::default() }];
+        let address = self.brokers.broker(broker).addresses["PLAINTEXT"];
+        let mut client = RawClient::connect(address).await.unwrap();
+        let response = client.call(12, &FetchRequest { topics, ..Default::default() }).await;
+        response.unwrap().responses[0].partitions[0].error_code
+    }
+
     async fn health(&self) -> String {
         get(self.brokers.broker(1).http_address.unwrap(), "/health").await
     }
@@ -249,6 +271,90 @@ async fn a_replica_that_leaves_a_stalled_disk_does_not_hold_up_its_broker() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_broker_that_a_disk_blocks_sends_clients_to_the_new_leaders() {
+    let site = Site::start(1).await;
+    let connect = async |id| {
+        RawClient::connect(site.brokers.broker(id).addresses["PLAINTEXT"]).await.unwrap()
+    };
+    let find = FindCoordinatorRequest { key: "billing".into(), ..Default::default() };
+    let until_coordinator = async |asked, is_wanted: &dyn Fn(i32) -> bool| {
+        let mut client = connect(asked).await;
+        let found = async {
+            loop {
+                let id = client.call(3, &find).await.unwrap().node_id;
+                if id > 0 && is_wanted(id) {
+                    break id;
+                }
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+        };
+        tokio::time::timeout(TIMEOUT, found).await.unwrap()
+    };
+    let blocked = until_coordinator(1, &|_| true).await;
+    until_coordinator(blocked, &|id| id == blocked).await;
+    let applied = site.brokers.broker(blocked).parts().image.clone();
+
+    // The deletion is the first thing that touches the disk, so nothing warns the broker.
+    let injected = site.inject(Fault::AllSyncsHang, site.brokers.folder(blocked));
+    let admin = site.admin.clone();
+    let deleting = tokio::spawn(async move { admin.delete_topics(&[TOPIC]).await });
+    until_coordinator(blocked, &|id| id != blocked).await;
+    let mut client = connect(blocked).await;
+    let all = MetadataRequest { topics: None, ..Default::default() };
+    let is_deleted = async {
+        while client.call(9, &all).await.unwrap().topics.len() > 1 {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    tokio::time::timeout(TIMEOUT, is_deleted).await.unwrap();
+    assert!(applied.load().topic(TOPIC).is_some(), "the disk does not block the broker");
+
+    drop(injected);
+    deleting.abort();
+    applied.wait_until(TIMEOUT, |image| image.topic(TOPIC).is_none()).await.unwrap();
+    until_coordinator(blocked, &|id| id == blocked).await;
+    site.brokers.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_replica_that_leaves_during_a_hung_append_blocks_no_readers() {
+    let site = Site::start(2).await;
+    let parts = site.brokers.broker(1).parts();
+    let partition = parts.replicas.partition(TOPIC, 0).unwrap();
+    let name = partition.topic_partition().clone();
+    let dir = parts.replicas.logs().log(&name).unwrap().dir().clone();
+    let injected = site.inject(Fault::Frozen, dir.path().to_owned());
+    let _stuck = site.send(0).await;
+    site.until_handed_over().await;
+    let moved = [(name, Some(vec![BrokerId(2), BrokerId(3)]))].into();
+    let admin = site.admin.clone();
+    let moving = tokio::spawn(async move { admin.alter_partition_reassignments(&moved).await });
+    let is_read = async {
+        while first_partition(&parts.image.load_for_routing()).replicas.len() > 2 {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        tokio::task::spawn_blocking(move || partition.leader_epoch()).await.unwrap()
+    };
+    assert_eq!(tokio::time::timeout(TIMEOUT, is_read).await, Ok(0));
+    drop(injected);
+    moving.abort();
+    site.until("all brokers have applied the move", |placed| placed.replicas.len() == 2).await;
+    site.brokers.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_stalled_follower_sends_consumers_back_to_the_leader() {
+    let site = Site::start(1).await;
+    assert_eq!(site.fetch_from(3).await, 0);
+    let injected = site.inject(Fault::SyncsHang, site.brokers.folder(3));
+    site.write(0).await;
+    site.until("broker 3 has left the ISR", |placed| placed.isr.len() == 2).await;
+    assert_eq!(site.fetch_from(3).await, ErrorCode::NotLeaderOrFollower.code());
+    drop(injected);
+    site.brokers.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn nothing_moves_while_all_disks_hang() {
     let site = Site::start(1).await;
     let image = &site.brokers.broker(2).parts().image;
@@ -264,6 +370,7 @@ async fn nothing_moves_while_all_disks_hang() {
     let stalled = image.wait_until(TIMEOUT, are_all(DiskCondition::is_stalled)).await.unwrap();
     let hung = image.wait_until(TIMEOUT, are_all(|it| it == DiskCondition::Hung)).await.unwrap();
     assert_eq!(first_partition(&stalled), first_partition(&hung));
+    assert_eq!(site.fetch_from(3).await, 0, "an in-sync follower still serves consumers");
     assert_eq!(site.admin.describe_log_dirs(BrokerId(2), None).await.unwrap()[0].total_bytes, -1);
     let noted = async {
         loop {

@@ -177,7 +177,18 @@ impl ConsumerFetch {
         if id.is_some_and(|id| id != partition.topic_id()) {
             return Err(ErrorCode::InconsistentTopicId);
         }
+        // Such a follower gets no more records, and a consumer in its rack would stay for minutes.
+        if partition.log().is_stalled() && !self.is_in_sync(name, wanted.key.1) {
+            return Err(ErrorCode::NotLeaderOrFollower);
+        }
         Ok(partition)
+    }
+
+    fn is_in_sync(&self, topic: &str, partition: i32) -> bool {
+        let parts = &self.context.parts;
+        let image = parts.image.load_for_routing();
+        let state = image.topic(topic).and_then(|topic| topic.partition(partition));
+        state.is_some_and(|state| state.isr.contains(&parts.broker_id))
     }
 
     /// Waits until enough is available or the deadline has passed, and responds with what is

@@ -254,6 +254,11 @@ impl Context {
         self.answer().encode(response).map(Reply::Now)
     }
 
+    /// For requests that ask where partitions are. The answer must not wait for a stalled disk.
+    pub(crate) fn for_routing(self) -> Self {
+        Self { image: self.parts.image.load_for_routing(), ..self }
+    }
+
     /// Creates an internal topic unless it exists. Returns the context with the newest image, which
     /// may lack the topic if the creation failed or takes long.
     pub(crate) async fn with_internal_topic(self, topic: InternalTopic) -> Self {

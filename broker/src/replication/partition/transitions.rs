@@ -159,6 +159,11 @@ impl Partition {
         Err(hangs(&self.log().local()))
     }
 
+    /// Whether reading the role would wait for a change, which may in turn wait for the disk.
+    pub(in crate::replication) fn is_changing_role(&self) -> bool {
+        self.role.is_locked_exclusive()
+    }
+
     /// Ends this leadership because a replica reported a later leader epoch. Waiting clients get an
     /// error, so that they look up the new leader.
     pub fn step_aside(&self, replica: BrokerId, successor: Successor) {
@@ -172,9 +177,16 @@ impl Partition {
         }
     }
 
-    /// Takes the partition out of service and fails all waiting requests.
+    /// Takes the partition out of service and fails all waiting requests. Waits for an append that
+    /// hangs, but does not make readers of the role wait for it too.
     pub(crate) fn retire(&self) {
-        let mut role = self.role.write();
+        let mut role = loop {
+            let wait = if self.log().is_stalled() { Duration::ZERO } else { ROLE_WAIT };
+            if let Some(role) = self.role.try_write_for(wait) {
+                break role;
+            }
+            std::thread::sleep(ROLE_WAIT);
+        };
         *role = Role::without_leader(role.leader_epoch(), role.intake());
         drop(role);
         self.watchers().leadership_ended();
