@@ -19,9 +19,6 @@ kafka=$here/../../java/kafka
 earlier=$binaries
 if [ $# -gt 1 ]; then
     earlier=$work/$2/target/debug
-    # An earlier broker may stop without resetting new connections, which franz-go does not retry by default (see
-    # docs/operate/upgrade.md).
-    export RETRY_EOF=1
     if [ ! -x "$earlier/ottla-broker" ] || [ ! -x "$earlier/ottla-coordinator" ] || [ ! -x "$earlier/ottla" ]; then
         git -C "$here" cat-file -e "$2^{commit}" || { echo "skipped: this clone lacks the commit $2"; exit 77; }
         mkdir -p "$work/$2"
@@ -30,6 +27,9 @@ if [ $# -gt 1 ]; then
         (cd "$work/$2" && CARGO_TARGET_DIR=target CARGO_PROFILE_DEV_DEBUG=false CARGO_INCREMENTAL=0 \
             nice -n 19 cargo build --quiet --locked --package ottla --package ottla-broker --package ottla-coordinator)
     fi
+    # A 0.1 broker may stop without resetting new connections, which franz-go does not retry by default (see
+    # docs/operate/upgrade.md).
+    [[ $("$earlier/ottla" --version) != "ottla 0.1."* ]] || export RETRY_EOF=1
 fi
 python=$top/tests/harness/python
 case ${3:-} in features | mirrors) exec "$python" "$here/$3.py" "$binaries" "$earlier" ;; esac
