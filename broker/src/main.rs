@@ -23,6 +23,7 @@ enum Command {
 }
 
 fn main() -> ExitCode {
+    ottla_common::platform::prepare_name_lookups();
     let Command::Serve(arguments) = Arguments::parse().command;
     match serve::run(&arguments) {
         Ok(()) => ExitCode::SUCCESS,

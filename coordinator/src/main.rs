@@ -21,6 +21,7 @@ enum Command {
 }
 
 fn main() -> anyhow::Result<()> {
+    ottla_common::platform::prepare_name_lookups();
     let Cli { command: Command::Serve(arguments) } = Cli::parse();
     serve::run(&arguments)
 }

@@ -193,6 +193,12 @@ pub(crate) fn api() -> Result<&'static Api, Error> {
     if let Some(api) = LOADED.get() {
         return Ok(api);
     }
+    // A static glibc would load it together with a second C library, which can crash the process.
+    if cfg!(target_feature = "crt-static") {
+        let text = "a statically linked Ottla cannot load MIT Kerberos's library; install a \
+                    build that was made without --static";
+        return Err(Error::new(ErrorKind::NoLibrary, text.to_owned()));
+    }
     let mut reasons = Vec::new();
     for file in FILES {
         // SAFETY: Loading runs the library's initializers, which have no preconditions.

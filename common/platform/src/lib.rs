@@ -41,6 +41,15 @@ pub fn is_portable() -> bool {
     !cfg!(target_os = "linux") || *IS_ASKED
 }
 
+/// Keeps a statically linked glibc from loading the system's name service modules. They belong to
+/// another glibc, and can crash the process. Each program calls this before it starts a thread.
+pub fn prepare_name_lookups() {
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    if cfg!(target_feature = "crt-static") {
+        raw::use_built_in_name_services();
+    }
+}
+
 struct Portable;
 
 impl Platform for Portable {}

@@ -1,4 +1,4 @@
-//! The calls of Linux that rustix does not wrap. They take only numbers, so none can touch memory.
+//! The calls of Linux that rustix does not wrap. They take only numbers and constant strings.
 #![allow(unsafe_code)]
 
 use std::fs::File;
@@ -32,6 +32,21 @@ pub(crate) fn try_lease(file: &File) -> io::Result<()> {
         // an integer.
         checked(unsafe { libc::fcntl(file.as_raw_fd(), command, argument) })
     })
+}
+
+/// Overrides `/etc/nsswitch.conf` with the sources that are part of glibc since version 2.34.
+#[cfg(target_env = "gnu")]
+pub(crate) fn use_built_in_name_services() {
+    unsafe extern "C" {
+        fn __nss_configure_lookup(
+            database: *const libc::c_char,
+            sources: *const libc::c_char,
+        ) -> c_int;
+    }
+    for (database, sources) in [(c"hosts", c"files dns"), (c"passwd", c"files")] {
+        // SAFETY: both strings are constant and end with NUL. A failure changes nothing.
+        unsafe { __nss_configure_lookup(database.as_ptr(), sources.as_ptr()) };
+    }
 }
 
 fn checked(result: c_int) -> io::Result<()> {

@@ -27,6 +27,7 @@ use ottla_cli_records::{context, key_values, output};
 
 /// Runs the command that the process was started with.
 pub fn run() -> ExitCode {
+    ottla_common::platform::prepare_name_lookups();
     // `ottla dev` runs servers, and `ottla bench` thousands of clients.
     ottla_common::process::open_files::raise_limit();
     let arguments: Vec<OsString> = std::env::args_os().collect();
