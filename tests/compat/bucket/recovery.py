@@ -99,6 +99,8 @@ def restore_partial_copy(rig: Rig, lacking: list[str], loses_records: bool) -> N
     commands.append(rig.run("bucket", "status"))
     for text in [*(done.stdout + done.stderr for done in commands), *rig.lines()]:
         expect("topics trim" not in text, f"a trim is advised: {text}")
+        for words in ("were left to the bucket", "are missing or damaged, first", "Uploads continue when a replica"):
+            expect(words not in text, f"uploads stop for lost records: {text}")
     rig.expect_no_crash()
 
 

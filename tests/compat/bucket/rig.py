@@ -54,6 +54,17 @@ class Rig(Servers):
         super().start()
         self.ottla("cluster", "health", "--wait", "--brokers", len(self.brokers))
 
+    def start_during_outage(self):
+        """Like `start`, but accepts one problem: that brokers cannot read their tiered records."""
+        super().start()
+
+        def is_otherwise_healthy():
+            done = self.run("cluster", "health", "--json", "--brokers", len(self.brokers))
+            expect(done.stdout, f"`ottla cluster health` says: {done.stderr}")
+            return all(problem["kind"] == "bucket_unreadable" for problem in json.loads(done.stdout)["problems"])
+
+        until(is_otherwise_healthy, "the cluster is healthy, except for its bucket", PATIENCE_S, pause_s=1)
+
     def command(self, *words):
         """The arguments of `Popen` for a command of `ottla`."""
         environment = {**self.environment, "HOME": self.base, "XDG_CONFIG_HOME": self.base, "OTTLA_BOOTSTRAP_SERVER": self.bootstrap}

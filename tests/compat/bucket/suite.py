@@ -95,7 +95,7 @@ def faults(arguments, base):
             if turn % 3 == 2:
                 shutil.rmtree(victim.folder)
             # It starts although the bucket may be down.
-            rig.start()
+            rig.start_during_outage()
             load.until_written(100)
             proxy.fault = None
             if turn % 4 == 3:
