@@ -126,7 +126,8 @@ impl Peers {
     /// Opens a connection that the pool does not keep, for a caller that has state on it or would
     /// hold up others.
     pub async fn connect(&self, broker: BrokerId) -> Result<Connection, PeerError> {
-        self.pool.dialler.connect(&self.pool.image.load(), broker, self.purpose.name()).await
+        let image = self.pool.image.load_for_routing();
+        self.pool.dialler.connect(&image, broker, self.purpose.name()).await
     }
 
     /// Sends a request and waits for the response. The other broker may execute the request twice:

@@ -32,14 +32,14 @@ const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Answers a client, which may ask for fenced brokers too.
 pub(super) fn serve(context: &Context, request: &DescribeClusterRequest) -> Served {
-    let mut response = handle(context, request);
+    let context = context.clone().for_routing();
+    let mut response = handle(&context, request);
     // The tools of release 0.1.0 always ask for fenced brokers, and would show them as up.
     let software = context.connection.client_software.get();
     let is_old_tool = software.is_some_and(|it| it.name == "ottla" && it.version == "0.1.0");
     if !request.include_fenced_brokers || is_old_tool || response.error_code != 0 {
         return Served::Now(context.reply(response));
     }
-    let context = context.clone();
     Served::Later(Box::pin(async move {
         let stopped = context.parts.admin.stopped_brokers(&context.image);
         if let Ok(Ok(stopped)) = tokio::time::timeout(COORDINATOR_TIMEOUT, stopped).await {
@@ -82,7 +82,6 @@ pub(crate) fn handle(
     context: &Context,
     request: &DescribeClusterRequest,
 ) -> DescribeClusterResponse {
-    let context = &context.clone().for_routing();
     let refused = |error: ErrorCode, message: String| DescribeClusterResponse {
         error_code: error.code(),
         error_message: Some(message.into()),

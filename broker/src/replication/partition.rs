@@ -177,6 +177,11 @@ impl Partition {
         Leading::of(self.role.read(), &self.replica)
     }
 
+    /// Like [`Self::leading`], but `None` during a change of role, which may wait for the disk.
+    pub(in crate::replication) fn try_leading(&self) -> Option<Leading<'_>> {
+        Leading::of(self.role.try_read()?, &self.replica)
+    }
+
     /// Locks the role if this broker follows in `leader_epoch`.
     pub(crate) fn following(&self, leader_epoch: i32) -> Result<Following<'_>, FollowError> {
         Following::of(self.role.read(), &self.replica, leader_epoch)

@@ -240,7 +240,7 @@ impl ReplicaManager {
     /// The election that ended this broker's leadership of a partition, if the image does not show
     /// it yet.
     pub fn successor(&self, topic: &str, partition: i32) -> Option<Successor> {
-        self.find(topic, partition)?.leading()?.successor()
+        self.find(topic, partition)?.try_leading()?.successor()
     }
 
     /// Starts to move a partition's replica to another log directory of this broker. If the replica

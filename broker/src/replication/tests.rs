@@ -56,7 +56,7 @@ impl Partition {
     }
 }
 
-fn logs_in(folder: &tempfile::TempDir) -> Arc<LogManager> {
+pub(super) fn logs_in(folder: &tempfile::TempDir) -> Arc<LogManager> {
     let config = LogManagerConfig::new(vec![folder.path().to_owned()], BROKER);
     LogManager::open(config, 0).unwrap()
 }
@@ -123,7 +123,7 @@ fn what_is_on_disk_is_committed_with_page_cache_durability_too() {
 }
 
 /// An image of a cluster with these topics, each with one partition.
-fn image_of(topics: &[(&str, TopicId)]) -> (MetadataImage, Delta) {
+pub(super) fn image_of(topics: &[(&str, TopicId)]) -> (MetadataImage, Delta) {
     let (mut image, mut delta) = (MetadataImage::default(), Delta::default());
     image.cluster_id = Some("a cluster".into());
     for (name, id) in topics {
@@ -143,7 +143,7 @@ fn image_of(topics: &[(&str, TopicId)]) -> (MetadataImage, Delta) {
 
 /// A broker's partitions, without fetchers. `min.insync.replicas` of each topic is the number of
 /// its overrides.
-fn replicas_on(logs: &Arc<LogManager>) -> Arc<ReplicaManager> {
+pub(super) fn replicas_on(logs: &Arc<LogManager>) -> Arc<ReplicaManager> {
     let source = Arc::new(|image: &MetadataImage, topic: &str| {
         let min_insync_replicas = i32::try_from(image.topic_overrides(topic).len()).unwrap();
         TopicConfig { min_insync_replicas, ..TopicConfig::default() }

@@ -336,6 +336,8 @@ async fn a_replica_that_leaves_during_a_hung_append_blocks_no_readers() {
         tokio::task::spawn_blocking(move || partition.leader_epoch()).await.unwrap()
     };
     assert_eq!(tokio::time::timeout(TIMEOUT, is_read).await, Ok(0));
+    let applied = first_partition(&parts.image.load()).replicas.len();
+    assert_eq!(applied, 3, "the append does not block the broker");
     drop(injected);
     moving.abort();
     site.until("all brokers have applied the move", |placed| placed.replicas.len() == 2).await;

@@ -56,15 +56,17 @@ impl Redirection {
 }
 
 /// A follower's last fetch usually reports the election too, but that fetch can be lost.
-fn end_lost_leaderships(replicas: &ReplicaManager, image: &MetadataImage, broker_id: BrokerId) {
+pub(in crate::replication) fn end_lost_leaderships(
+    replicas: &ReplicaManager,
+    image: &MetadataImage,
+    broker_id: BrokerId,
+) {
     for partition in replicas.all() {
         let topic = image.topic_by_id(partition.topic_id());
         let state = topic.and_then(|topic| topic.partition(partition.topic_partition().partition));
-        if let Some(state) = state.filter(|state| state.leader != Some(broker_id))
-            && !partition.is_changing_role()
-        {
+        if let Some(state) = state.filter(|state| state.leader != Some(broker_id)) {
             let successor = Successor { leader_epoch: state.leader_epoch, leader: state.leader };
-            partition.step_aside(broker_id, successor);
+            partition.try_step_aside(successor);
         }
     }
 }

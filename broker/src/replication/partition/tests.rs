@@ -4,16 +4,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_common::clock::monotonic_ms;
-use ottla_common::types::{BrokerEpoch, BrokerId};
+use ottla_common::types::{BrokerEpoch, BrokerId, TopicId};
+use ottla_metadata::image::BrokerImage;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::records::{BatchBuilder, BatchOptions};
 use tokio::time::Instant;
 
 use super::{ACKS_ALL, AppendRequest, Isolation, Partition, Verification};
+use crate::replication::background::redirection::end_lost_leaderships;
 use crate::replication::follower_session::{FollowerSession, Position};
 use crate::replication::rules::leadership::IsrRound;
 use crate::replication::rules::leadership::succession::{LeadershipStatus, Successor};
-use crate::replication::tests::{leased, led_for_two};
+use crate::replication::tests::{image_of, leased, led_for_two, logs_in, replicas_on};
 
 const FOLLOWER: BrokerId = BrokerId(2);
 
@@ -110,4 +112,26 @@ async fn a_leader_that_hears_of_its_successor_sends_everybody_on() {
     let listed = partition.list_offset(-1, Isolation::ReadUncommitted);
     assert_eq!(listed.err(), Some(ErrorCode::NotLeaderOrFollower));
     assert_eq!(partition.leading().unwrap().successor(), Some(successor));
+}
+
+#[test]
+fn a_delayed_image_ends_a_lost_leadership_and_waits_for_no_change_of_role() {
+    let (folder, this) = (ottla_testing::folder(), BrokerId(1));
+    let replicas = replicas_on(&logs_in(&folder));
+    let (mut image, delta) = image_of(&[("t", TopicId::random().unwrap())]);
+    image.brokers.insert(this, BrokerImage::registered(this));
+    replicas.apply(&image, &delta);
+    let partition = replicas.partition("t", 0).unwrap();
+    let mut after_election = |leader, leader_epoch| {
+        let state = &mut Arc::make_mut(image.topics.get_mut("t").unwrap()).partitions[0];
+        (state.leader, state.leader_epoch) = (Some(leader), leader_epoch);
+        end_lost_leaderships(&replicas, &image, this);
+        replicas.successor("t", 0)
+    };
+    assert_eq!(after_election(this, 1), None);
+    let change_of_role = partition.role.write();
+    assert_eq!(after_election(FOLLOWER, 2), None);
+    drop(change_of_role);
+    let elected = Successor { leader_epoch: 2, leader: Some(FOLLOWER) };
+    assert_eq!(after_election(FOLLOWER, 2), Some(elected));
 }

@@ -14,6 +14,7 @@ use ottla_storage::log_manager::movements::CopyError;
 use parking_lot::RwLockWriteGuard;
 
 use super::Partition;
+use super::leading::Leading;
 use super::mirroring::Intake;
 use super::role::{FollowerState, Role};
 use crate::replication::rules::leadership::succession::Successor;
@@ -159,18 +160,24 @@ impl Partition {
         Err(hangs(&self.log().local()))
     }
 
-    /// Whether reading the role would wait for a change, which may in turn wait for the disk.
-    pub(in crate::replication) fn is_changing_role(&self) -> bool {
-        self.role.is_locked_exclusive()
-    }
-
     /// Ends this leadership because a replica reported a later leader epoch. Waiting clients get an
     /// error, so that they look up the new leader.
     pub fn step_aside(&self, replica: BrokerId, successor: Successor) {
-        let is_news = self
-            .leading()
-            .is_some_and(|leading| leading.leadership().step_aside(replica, successor));
-        if is_news {
+        self.end_leadership(self.leading(), replica, successor);
+    }
+
+    /// Like [`Self::step_aside`], but does nothing during a change of role.
+    pub(in crate::replication) fn try_step_aside(&self, successor: Successor) {
+        self.end_leadership(self.try_leading(), self.replica.shared.broker_id, successor);
+    }
+
+    fn end_leadership(
+        &self,
+        leading: Option<Leading<'_>>,
+        replica: BrokerId,
+        successor: Successor,
+    ) {
+        if leading.is_some_and(|leading| leading.leadership().step_aside(replica, successor)) {
             let (partition, leader_epoch) = (self.topic_partition(), successor.leader_epoch);
             tracing::debug!(%partition, leader_epoch, "another leader was elected");
             self.watchers().leadership_ended();
