@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `OTTLA_SEED=N` | repeats the run with this seed, and no other |
 //! | `OTTLA_FIRST_SEED=N` | counts seeds from N instead of 1 |
-//! | `OTTLA_FULL=1` | runs searches and matrices in full |
+//! | `OTTLA_FULL=1` | runs searches and matrices in full, and the long cluster tests |
 //! | `OTTLA_SEEDS=N` | runs this many seeds in each search |
 
 /// The seed of a test that makes one run. Prints it.

@@ -96,6 +96,7 @@ async fn a_missing_or_changed_object_is_an_error_and_never_a_skip() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn a_broker_without_the_bucket_prevents_tiering_and_one_with_another_evicts_nothing() {
     let mut rig = Rig::start(1, "").await;
     until!(rig.status().await.backup_age_ms.is_some());

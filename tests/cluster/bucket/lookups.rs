@@ -130,6 +130,7 @@ async fn readers_that_push_each_other_out_of_the_cache_get_all_records() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn the_command_line_does_not_take_a_missing_object_for_the_end() {
     // Before the wait, since the first call may build the program.
     let ottla = ottla_binary().unwrap();

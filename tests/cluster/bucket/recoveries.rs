@@ -103,6 +103,7 @@ async fn a_deleted_topic_that_no_disk_has_comes_back_from_tails() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn what_the_only_replica_has_lost_comes_back_from_the_bucket() {
     let mut rig = Rig::start(1, ONLY_TAILS).await;
     rig.create(TOPIC, "retention.ms=-1 internal.segment.bytes=2000").await.unwrap();

@@ -46,6 +46,7 @@ pub(super) async fn until_backed_up(rig: &Rig, topic: &str, end_offset: i64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn a_lost_cluster_comes_back_with_its_records_groups_and_configs() {
     let mut rig = Rig::start(3, "").await;
     rig.create(TOPIC, "retention.ms=-1").await.unwrap();
@@ -207,6 +208,7 @@ async fn a_backup_that_was_switched_off_is_not_taken_for_a_current_one() {
 
 /// Redpanda 15003.
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn the_backup_of_a_compacted_topic_shrinks_and_is_restored_twice() {
     let mut rig = Rig::start(1, "log.cleaner.backoff.ms=50").await;
     let compacted =
@@ -436,6 +438,7 @@ async fn refusals_change_nothing_and_a_lost_password_can_be_given_up() {
 
 /// `record.sh` beside the fixture has made it.
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn a_bucket_of_format_1_is_restored() {
     let mut rig = Rig::start(1, "").await;
     lose_all_machines(&mut rig).await;

@@ -7,6 +7,7 @@ use ottla_protocol::error_code::ErrorCode;
 use super::rig::{Rig, TIERED, TOPIC, files, first, time_of, until};
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn evicted_records_are_read_once_through_changes_of_leaders_and_a_new_replica() {
     let mut rig = Rig::start(3, "").await;
     rig.create(TOPIC, TIERED).await.unwrap();
@@ -39,6 +40,7 @@ async fn evicted_records_are_read_once_through_changes_of_leaders_and_a_new_repl
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn deletions_hold_across_elections_and_all_objects_go_in_the_end() {
     let mut rig = Rig::start(2, "").await;
     rig.create(TOPIC, TIERED).await.unwrap();

@@ -170,6 +170,7 @@ impl Site {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn machines_are_adopted_one_by_one_and_given_back() {
     let mut site = Site::unpack("kafka").await;
     site.expect_refusal(3, "holds logs of Apache Kafka").await;
@@ -202,6 +203,7 @@ async fn machines_are_adopted_one_by_one_and_given_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn an_earlier_adoption_deletes_nothing_until_it_is_confirmed() {
     let mut site = Site::unpack("adopted").await;
     site.start(&BROKERS).await;
@@ -241,6 +243,7 @@ async fn an_earlier_adoption_deletes_nothing_until_it_is_confirmed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn what_could_lose_records_is_refused() {
     let site = Site::unpack("kafka").await;
     let (mark, properties) =
@@ -267,6 +270,7 @@ async fn what_could_lose_records_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn kafka_is_given_nothing_outdated() {
     let mut site = Site::unpack("adopted").await;
     site.start(&[3]).await;
@@ -347,6 +351,7 @@ async fn a_broker_that_would_not_start_is_found_before_kafka_is_locked_out() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn records_that_clients_have_deleted_are_told_from_lost_ones() {
     let mut site = Site::unpack("kafka").await;
     site.adopt(&NODES, "").await.unwrap();
@@ -371,6 +376,7 @@ async fn records_that_clients_have_deleted_are_told_from_lost_ones() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn following_the_advice_loses_nothing() {
     let mut site = Site::unpack("kafka").await;
     let foreign = site.data.join("3/plain-0.backup");
@@ -399,6 +405,7 @@ async fn following_the_advice_loses_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn the_advice_for_a_lost_directory_keeps_all_records() {
     let mut site = Site::unpack("adopted").await;
     site.start(&BROKERS).await;
@@ -420,6 +427,7 @@ async fn the_advice_for_a_lost_directory_keeps_all_records() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn the_advice_for_a_mirror_keeps_its_latest_records() {
     let (source, mut site) = (Brokers::start(1, &[]).await.unwrap(), Site::unpack("adopted").await);
     let from = source.bootstrap();

@@ -8,6 +8,7 @@ use ottla_tests::process::{DevProcess, ottla_binary, printed, run};
 
 /// The first steps of a new user, followed by SIGKILL.
 #[test]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 fn records_survive_a_kill_and_a_restart() {
     let dir = ottla_testing::folder();
     let mut dev = DevProcess::start(dir.path(), &[]).unwrap();
@@ -202,6 +203,7 @@ fn errors_name_what_does_not_exist() {
 }
 
 #[test]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 fn ottla_dev_starts_all_brokers_of_an_existing_folder() {
     let dir = ottla_testing::folder();
     let mut dev = DevProcess::start(dir.path(), &["--brokers", "3"]).unwrap();

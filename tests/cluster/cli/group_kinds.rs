@@ -83,6 +83,7 @@ impl Site {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn a_queue_is_read_described_reset_and_deleted() {
     let site = Site::start().await;
     site.fill("jobs").await;
@@ -126,6 +127,7 @@ async fn a_queue_is_read_described_reset_and_deleted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn a_queue_that_would_skip_or_drop_records_says_so() {
     let site = Site::start().await;
     site.fill("jobs").await;

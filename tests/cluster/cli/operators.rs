@@ -115,6 +115,7 @@ async fn a_broker_that_is_named_twice_does_not_lower_the_replication_factor() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn a_broker_can_be_removed_after_its_replicas_have_moved() {
     let operator = Operator::new().await;
     let mut brokers = cluster(3, &[("orders", &[1, 2]), ("wide", &[1, 2, 3])]).await;

@@ -66,6 +66,7 @@ fn with_field(field: &str) -> String {
 }
 
 #[test]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 fn a_schema_is_registered_checked_compared_and_deleted() {
     let dev = Dev::start();
     let file = dev.dir.path().join("order.avsc");
@@ -106,6 +107,7 @@ fn a_schema_is_registered_checked_compared_and_deleted() {
 }
 
 #[test]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 fn records_are_encoded_decoded_and_searched_by_their_schemas() {
     let dev = Dev::start();
     dev.ok("schemas register orders-value -", ORDER);
@@ -145,6 +147,7 @@ fn records_are_encoded_decoded_and_searched_by_their_schemas() {
 }
 
 #[test]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 fn a_registry_is_imported_with_its_ids() {
     let (old, new) = (Dev::start(), Dev::start());
     old.ok("schemas register gone -", "\"int\"");
@@ -195,6 +198,7 @@ fn references_are_those_of_the_schemas_own_context() {
 }
 
 #[test]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 fn a_guid_that_contexts_share_has_the_references_of_the_topics_subject() {
     let dev = Dev::start();
     let tile = r#"{"type":"record","name":"Tile","fields":[{"name":"size","type":"Side"}]}"#;
@@ -219,6 +223,7 @@ fn a_guid_that_contexts_share_has_the_references_of_the_topics_subject() {
 }
 
 #[test]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 fn a_key_is_found_and_shown_as_what_it_is() {
     let dev = Dev::start();
     let key = r#"{"type":"record","name":"Key","fields":[{"name":"id","type":"int"}]}"#;

@@ -115,6 +115,7 @@ impl Login {
 
 #[test]
 #[cfg(target_os = "linux")] // Other systems have one loopback address.
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 fn three_servers_from_secure_init_serve_only_those_with_a_login_and_rights() {
     let dir = ottla_testing::folder();
     let port = free_ports(3);
@@ -196,6 +197,7 @@ fn ready_dev(mut server: Server) -> (Server, Login) {
 }
 
 #[test]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 fn roles_give_rights_and_travel_in_the_file_of_apply() {
     let dir = ottla_testing::folder();
     let (_server, admin) = dev(dir.path(), "--secure ");
@@ -250,6 +252,7 @@ fn roles_give_rights_and_travel_in_the_file_of_apply() {
 }
 
 #[test]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 fn a_secure_dev_cluster_keeps_its_users_and_tokens_and_stays_secure() {
     let dir = ottla_testing::folder();
     let (server, admin) = dev(dir.path(), "--secure ");
@@ -334,6 +337,7 @@ fn the_status_says_when_it_cannot_read_whether_a_broker_is_drained() {
 }
 
 #[test]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 fn every_benchmark_logs_in() {
     let dir = ottla_testing::folder();
     let (_server, admin) = dev(dir.path(), "--secure ");
@@ -347,6 +351,7 @@ fn every_benchmark_logs_in() {
 }
 
 #[test]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 fn kafkas_tools_manage_credentials_acls_and_tokens() {
     let dir = ottla_testing::folder();
     let (_server, admin) = dev(&dir.path().join("data"), "--secure ");
@@ -385,6 +390,7 @@ fn kafkas_tools_manage_credentials_acls_and_tokens() {
 }
 
 #[test]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 fn acls_and_explain_read_a_name_as_the_broker_does() {
     let dir = ottla_testing::folder();
     let (_server, admin) = dev(dir.path(), "--secure ");

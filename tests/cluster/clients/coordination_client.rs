@@ -389,6 +389,7 @@ fn spawn_member(folder: &Path) -> (KillOnDrop, SocketAddr) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn a_member_killed_under_load_loses_no_acknowledged_write() {
     const WRITERS: usize = 8;
     let folder = folder();

@@ -197,6 +197,7 @@ async fn connect(brokers: &Brokers) -> Cluster {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn keys_are_indexed_after_the_first_lookup_or_by_config() {
     let brokers = Brokers::start(1, &[]).await.unwrap();
     let (cluster, deadline) = (connect(&brokers).await, Instant::now() + TIMEOUT);

@@ -210,6 +210,7 @@ fn are_all_led_by(image: &MetadataImage, leader: BrokerId) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn ten_thousand_partitions_get_new_leaders_in_a_few_transactions() {
     let folder = ottla_testing::folder();
     let shutdown = Shutdown::new();

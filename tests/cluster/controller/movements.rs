@@ -237,6 +237,7 @@ async fn produce_on(cluster: Cluster, stop: Shutdown) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn a_rolling_restart_causes_no_errors_for_a_producer() {
     let (mut brokers, admin) = cluster(3, &[1, 2, 3], &[("min.insync.replicas", "2")]).await;
     let stop = Shutdown::new();

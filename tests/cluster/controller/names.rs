@@ -97,6 +97,7 @@ fn admin_with_clock(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn requests_with_an_outdated_topic_id_change_nothing() {
     let fixture = Fixture::start().await;
     fixture.create(&[]).await;

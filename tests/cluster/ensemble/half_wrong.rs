@@ -206,6 +206,7 @@ async fn until_named(broker: &RunningBroker, member: u64, in_health: &str, in_wh
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn a_broker_names_a_member_that_is_stalled_or_dead() {
     let mut members = Members::start(&[1, 2, 3]).await;
     let leader = members.leader().await;
@@ -254,6 +255,7 @@ async fn adding_a_member_waits_for_the_successor_of_a_dead_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn a_broker_follows_replaced_coordinators_also_across_its_restart() {
     let mut members = Members::start(&[1, 2]).await;
     let broker = members.broker(1).await;

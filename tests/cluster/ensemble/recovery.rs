@@ -124,6 +124,7 @@ impl Three {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn members_restored_from_old_copies_catch_up_from_the_third() {
     let three = Three::new();
     three.restored().await;
@@ -134,6 +135,7 @@ async fn members_restored_from_old_copies_catch_up_from_the_third() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn a_member_ahead_of_the_majority_stops_and_can_form_a_new_ensemble() {
     let three = Three::new();
     three.restored().await;

@@ -106,6 +106,7 @@ async fn until_repaired(brokers: &Brokers, in_sync: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn brokers_write_back_what_a_restored_coordinator_lacks() {
     let properties = [SHORT_SESSIONS, ("min.insync.replicas", "2")];
     let mut brokers = Brokers::start(3, &properties).await.unwrap();

@@ -34,6 +34,7 @@ use super::pair::{
 };
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn batches_keep_their_bytes_while_brokers_fail_on_both_sides() {
     let (mut source, mut mirror) = pair(2, 2).await;
     for (id, first) in [(1, 0), (2, 100)] {
@@ -72,6 +73,7 @@ async fn batches_keep_their_bytes_while_brokers_fail_on_both_sides() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn topics_partitions_configs_and_log_starts_follow() {
     let retention = [("log.retention.ms", "987654321")];
     let source = Side::start_with(1, &retention, ClientOptions::default()).await;

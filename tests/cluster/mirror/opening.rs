@@ -28,6 +28,7 @@ async fn load(producer: Producer, partition: i32, count: &AtomicU32, is_done: &A
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn producers_lose_and_repeat_nothing_across_a_rollback_and_a_promotion() {
     let (source, mirror) = pair(2, 2).await;
     let (counts, is_done) = ([AtomicU32::new(0), AtomicU32::new(0)], AtomicBool::new(false));
@@ -114,6 +115,7 @@ async fn a_promotion_names_what_stands_in_its_way() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn a_standby_takes_over_and_the_old_source_follows_it() {
     let (mut old, new) = (Side::start(2).await, Side::start(2).await);
     old.create(TOPIC, 1, &[]).await;

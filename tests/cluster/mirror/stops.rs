@@ -48,6 +48,7 @@ async fn the_copy_keeps_what_the_source_has_lost_in_an_unclean_election() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn the_copy_stays_when_the_source_deletes_what_it_needs_or_the_whole_topic() {
     let (source, mirror) = pair(2, 1).await;
     source.write(0, 0..10).await;

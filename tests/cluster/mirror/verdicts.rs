@@ -138,6 +138,7 @@ async fn the_registry_names_the_mirror_that_copies_its_topic() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn a_difference_is_found_again_after_each_broker_has_failed() {
     let (source, mut mirror) = pair(2, 1).await;
     source.write(0, 0..10).await;

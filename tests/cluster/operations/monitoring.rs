@@ -118,6 +118,7 @@ async fn metrics_include_the_state_of_the_broker_and_the_lag_of_groups() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn offsets_of_a_group_can_be_described_reset_and_deleted() {
     let dir = ottla_testing::folder();
     let dev = DevProcess::start(dir.path(), &[]).unwrap();
@@ -146,6 +147,7 @@ async fn offsets_of_a_group_can_be_described_reset_and_deleted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn top_names_the_busy_topic_and_client_and_the_group_that_lags() {
     let dir = ottla_testing::folder();
     let dev = DevProcess::start(dir.path(), &[]).unwrap();

@@ -161,6 +161,7 @@ impl Site {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn a_stopped_group_that_retention_overtakes_is_reported_everywhere() {
     let site = Site::start().await;
     site.commit("billing", 10).await;
@@ -188,6 +189,7 @@ async fn a_stopped_group_that_retention_overtakes_is_reported_everywhere() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn readers_that_jump_past_deleted_records_are_reported() {
     let site = Site::start().await;
     site.commit("billing", 10).await;
@@ -206,6 +208,7 @@ async fn readers_that_jump_past_deleted_records_are_reported() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn a_member_that_misses_records_at_a_follower_is_reported() {
     let site = Site::start().await;
     site.run("topics alter orders -r 2").await;
@@ -242,6 +245,7 @@ async fn a_member_that_misses_records_at_a_follower_is_reported() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn a_trim_is_only_shown_and_a_risk_is_announced() {
     let site = Site::start().await;
     site.commit("billing", 10).await;
@@ -261,6 +265,7 @@ async fn a_trim_is_only_shown_and_a_risk_is_announced() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn omitted_and_unknown_lags_are_counted() {
     let mut site = Site::start().await;
     site.run("topics create wide -p 4 -r 1").await;

@@ -130,6 +130,7 @@ async fn survives(mut brokers: Brokers, damage: impl FnOnce(&Brokers)) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn newer_replicas_do_not_follow_a_restored_backup() {
     let mut brokers = three().await;
     produce(&brokers, 50).await;
@@ -147,6 +148,7 @@ async fn newer_replicas_do_not_follow_a_restored_backup() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn a_partition_whose_folder_was_removed_is_fetched_again() {
     let brokers = three().await;
     produce(&brokers, 100).await;
@@ -154,6 +156,7 @@ async fn a_partition_whose_folder_was_removed_is_fetched_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn a_removed_last_segment_is_fetched_again() {
     let brokers = three().await;
     produce(&brokers, 150).await;
@@ -218,6 +221,7 @@ fn ottla(cluster: &DevProcess, arguments: &[&str], input: &str) -> String {
 }
 
 #[test]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 fn newer_replicas_do_not_follow_a_restored_backup_after_a_crash_of_all_brokers() {
     let dir = ottla_testing::folder();
     let mut cluster = three_that_can_be_killed(dir.path());
@@ -239,6 +243,7 @@ fn newer_replicas_do_not_follow_a_restored_backup_after_a_crash_of_all_brokers()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn a_damaged_segment_is_fetched_again() {
     let dir = ottla_testing::folder();
     let mut cluster = three_that_can_be_killed(dir.path());

@@ -109,11 +109,13 @@ async fn hands_over_and_returns(lag_time_max_ms: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn a_leader_that_its_followers_cannot_reach_hands_over_and_returns() {
     hands_over_and_returns("600000").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn it_also_hands_over_after_it_has_removed_them_from_the_isr() {
     hands_over_and_returns("2000").await;
 }

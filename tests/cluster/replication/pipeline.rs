@@ -229,6 +229,7 @@ async fn records_beyond_the_named_end_are_not_appended() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn a_follower_copies_a_record_that_needs_raised_limits() {
     let raised = [("socket.request.max.bytes", "150000000"), ("message.max.bytes", "150000000")];
     let brokers = Brokers::start(2, &raised).await.unwrap();

@@ -96,6 +96,7 @@ async fn assert_locked_out(stranger: &Client) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn a_broker_with_an_identity_protects_the_open_nodes_of_an_earlier_build() {
     let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/released");
     // Data folders written by the builds of these commits; see `tests/released/record.sh`.

@@ -157,6 +157,7 @@ async fn set_rate(admin: &Admin, bytes_per_second: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn a_move_continues_after_its_broker_was_killed() {
     const RECORDS: usize = 400;
     let dir = ottla_testing::folder();

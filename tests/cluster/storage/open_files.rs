@@ -45,6 +45,7 @@ fn the_soft_limit_is_raised_to_the_hard_limit() {
 /// In page-cache mode, writes do not wait for the disk, and a file whose data is not on the disk
 /// yet stays open. The broker must flush logs so that it can close their files.
 #[test]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 fn more_partitions_can_be_written_than_files_can_be_open() {
     let dir = tempfile::tempdir().unwrap();
     let program = with_limits(dir.path(), "ulimit -n 300");

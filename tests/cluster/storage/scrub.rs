@@ -138,6 +138,7 @@ impl Site {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn a_scrub_repairs_random_damage_on_all_replicas() {
     let site = Site::start(&[1, 2, 3]).await;
     let status = site.scrub().await;
@@ -172,6 +173,7 @@ async fn a_scrub_repairs_random_damage_on_all_replicas() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn damage_at_one_offset_everywhere_is_reported_and_kept() {
     let site = Site::start(&[1, 2, 3]).await;
     (1..=3).for_each(|id| site.damage(id, 7, 100, 1));
@@ -196,6 +198,7 @@ async fn damage_at_one_offset_everywhere_is_reported_and_kept() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn a_new_replica_makes_its_leader_find_the_damage_and_copies_none() {
     let site = Site::start(&[1, 2]).await;
     // In each segment: a value, an offset that falls, and an epoch that falls.
@@ -211,6 +214,7 @@ async fn a_new_replica_makes_its_leader_find_the_damage_and_copies_none() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn brokers_that_all_start_with_damage_lose_nothing() {
     let mut site = Site::start(&[1, 2, 3]).await;
     for (id, offset) in [(1, 5), (2, 33), (3, 75)] {
@@ -227,6 +231,7 @@ async fn brokers_that_all_start_with_damage_lose_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn the_periodic_scrub_continues_where_it_was_and_repairs_unasked() {
     let mut site = Site::start(&[1, 2, 3]).await;
     site.brokers.stop_broker(3).await.unwrap();
@@ -275,6 +280,7 @@ async fn reads_from_the_disk_are_verified_if_that_is_on() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn a_start_does_not_believe_a_damaged_offset_of_the_last_batch() {
     let mut site = Site::start(&[1, 2, 3]).await;
     for (id, within) in [(1, 6), (2, 1)] {

@@ -113,6 +113,7 @@ fn empty_trash(brokers: &Brokers, id: i32) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn a_deleted_topic_comes_back_whole_on_three_brokers_after_a_restart() {
     let (mut brokers, admin) = cluster(3).await;
     admin.delete_records(&[(first(), 2)]).await.remove(0).1.unwrap();

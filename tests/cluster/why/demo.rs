@@ -22,6 +22,7 @@ fn until(dev: &DevProcess, line: &str, words: &str) -> String {
 }
 
 #[test]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 fn the_demo_has_groups_that_lag_for_a_reason_and_keeps_moving_after_a_restart() {
     let dir = ottla_testing::folder();
     let mut dev = DevProcess::start(dir.path(), &["--demo"]).unwrap();
@@ -54,6 +55,7 @@ async fn the_demo_leaves_other_topics_with_its_names_alone() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn the_demo_starts_where_the_usual_data_folder_has_one_of_its_names() {
     let dir = ottla_testing::folder();
     let mut dev = DevProcess::start(&dir.path().join("ottla-data"), &[]).unwrap();
@@ -64,6 +66,7 @@ async fn the_demo_starts_where_the_usual_data_folder_has_one_of_its_names() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn the_demo_finds_its_data_in_the_usual_folder() {
     let dir = ottla_testing::folder();
     DevProcess::start(&dir.path().join("ottla-data"), &["--demo"]).unwrap().stop().unwrap();

@@ -14,6 +14,7 @@ use tokio::time::timeout;
 use super::rig::{APP, GROUP, Rig, TOPIC, client, group, options, partition, retry, send, topic};
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn a_healthy_cluster_under_load_has_nothing_wrong() {
     let rig = Rig::start(2, 3).await;
     let (app, payments) = (rig.app().await, rig.transactional_producer("payments").await);

@@ -96,6 +96,7 @@ async fn a_config_that_a_broker_ignores_is_named_and_exported_but_not_described(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn a_file_is_previewed_applied_exported_and_pruned() {
     let brokers = Brokers::start(2, &GUARDED).await.unwrap();
     let preview = apply(&brokers, FILE, &["--dry-run"]).await;

@@ -10,6 +10,7 @@ use super::moves::{MB, Site, SmallDisk};
 const SET: &str = "configs set broker default";
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn a_dead_broker_is_replaced_once_healing_is_on_and_not_paused() {
     // Each broker is a rack, and the absence of one of three racks would suspend healing.
     let mut site = Site::new(4, &[("orders", &[1, 3])]).await;

@@ -114,6 +114,7 @@ async fn mirrored(flags: &str) -> (Site, Site) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn a_topic_is_copied_verified_and_promoted() {
     let (source, target) = mirrored("--topics orders --throttle 10MB").await;
     target.says(2, "mirror alter old --topics orders*", "write 'orders.*'").await;
@@ -138,6 +139,7 @@ async fn a_topic_is_copied_verified_and_promoted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn what_the_copy_lacks_is_not_passed_over() {
     let (source, target) = mirrored("--topics orders,late,typo").await;
     target.says(1, "mirror check old", "Unknown: no topic typo was found").await;
@@ -164,6 +166,7 @@ async fn what_the_copy_lacks_is_not_passed_over() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn a_share_group_is_reported_while_it_is_behind_here() {
     let (source, target) = mirrored("--topics orders").await;
     let reset =
@@ -178,6 +181,7 @@ async fn a_share_group_is_reported_while_it_is_behind_here() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn a_promotion_that_is_interrupted_while_it_waits_does_not_happen() {
     let (source, target) = mirrored("--acls off").await;
     target.ends_with(0, "mirror alter old --throttle 1").await;
@@ -208,6 +212,7 @@ async fn the_wait_for_a_mirror_can_be_limited() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn a_stopped_topic_is_explained_and_copied_again() {
     let (source, target) = mirrored("--acls off").await;
     source.ends_with(0, "topics delete orders").await;
@@ -224,6 +229,7 @@ async fn a_stopped_topic_is_explained_and_copied_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn a_standby_takes_over_and_the_mirror_is_reversed() {
     let (mut source, target) = mirrored("--standby").await;
     target.says(2, "mirror alter old --standby=off", "the copies will lose").await;

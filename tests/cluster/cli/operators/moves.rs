@@ -108,6 +108,7 @@ fn has_throttles(image: &MetadataImage) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn a_drain_takes_no_disk_past_the_limit() {
     let mut site = Site::new(1, &[("orders", &[1])]).await;
     let disk = Arc::new(SmallDisk(AtomicU64::new(202 * MB)));
@@ -133,6 +134,7 @@ async fn a_drain_takes_no_disk_past_the_limit() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn a_drain_can_be_cancelled_in_three_ways() {
     let site = Site::new(3, &[("orders", &[1, 2])]).await;
     let begin = async || {
@@ -156,6 +158,7 @@ async fn a_drain_can_be_cancelled_in_three_ways() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn a_balancing_outlives_its_command_and_its_controller() {
     let mut site = Site::new(2, &["a", "b", "c", "d", "e", "f"].map(|name| (name, &[1][..]))).await;
     site.must("configs set broker default cluster.moves.bytes.per.second=1").await;
@@ -185,6 +188,7 @@ async fn a_balancing_outlives_its_command_and_its_controller() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn replicas_leave_dead_brokers_and_a_forgotten_throttle_is_named() -> io::Result<()> {
     let mut site = Site::new(4, &[("orders", &[1, 2, 3]), ("other", &[1, 2, 3])]).await;
     let client = client(&site.brokers).await;

@@ -25,6 +25,7 @@ fn shares(plan: &Value, when: &str, what: &str) -> Vec<i64> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn a_balanced_cluster_stays_and_a_fourth_broker_gets_a_quarter() {
     let operator = Operator::new().await;
     let mut brokers = cluster(3, &EVEN).await;

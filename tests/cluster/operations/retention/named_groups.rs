@@ -70,6 +70,7 @@ impl Site {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn a_named_group_misses_nothing_when_an_upgrade_outlasts_the_retention() {
     let mut site = Site::start().await;
     site.commit("billing", 10).await;
@@ -93,6 +94,7 @@ async fn a_named_group_misses_nothing_when_an_upgrade_outlasts_the_retention() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn records_go_without_a_warning_once_all_named_groups_have_ingested_them() {
     let site = Site::start().await;
     site.commit("billing", 0).await;
@@ -116,6 +118,7 @@ async fn records_go_without_a_warning_once_all_named_groups_have_ingested_them()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn a_mistyped_group_holds_everything_with_a_warning_and_an_unnamed_one_nothing() {
     let site = Site::start().await;
     site.commit("billing", 1000).await;
@@ -138,6 +141,7 @@ async fn a_mistyped_group_holds_everything_with_a_warning_and_an_unnamed_one_not
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn a_named_group_blocks_no_producer_and_loses_to_the_size_limit() {
     let site = Site::start().await;
     site.commit("billing", 0).await;

@@ -92,6 +92,7 @@ async fn a_log_directory_that_was_left_out_once_serves_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn counters_continue_after_a_restore_of_the_tree_while_the_brokers_were_stopped() {
     let mut brokers = start(3, "1").await;
     let backup = ottla_testing::folder();

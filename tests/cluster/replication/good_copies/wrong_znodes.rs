@@ -46,6 +46,7 @@ async fn retention_is_suspended_while_the_configs_of_a_topic_are_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn the_logs_of_a_topic_outlast_any_wrong_value_of_its_znode() {
     let mut brokers = start(2, "2").await;
     produce(&brokers, 5).await;

@@ -12,10 +12,10 @@ use ottla_tests::process::DevProcess;
 use serde_json::Value;
 
 use self::mock::{Mock, TokenCase, Verdict};
-use crate::provider::config;
-use crate::{assert_says, until};
+use super::provider::config;
+use super::{assert_says, until};
 
-const MANUAL: &str = include_str!("../../docs/operate/identity-providers.md");
+const MANUAL: &str = include_str!("../../../docs/operate/identity-providers.md");
 
 /// The blocks of properties under a heading, with the mock in the provider's place.
 fn recipe(section: &str, mock: &Mock) -> Vec<String> {

@@ -9,8 +9,8 @@ use ottla_common::http::Parameters;
 use ottla_common::http_client::encode_segment;
 use serde_json::{Value, json};
 
-use crate::site::{Running, Site};
-use crate::{assert_says, until};
+use super::site::{Running, Site};
+use super::{assert_says, until};
 
 /// Starts a console with the default profile, and returns its address.
 async fn start_console(site: &Site) -> (Running, String) {
@@ -183,6 +183,7 @@ async fn behind_a_proxy_the_addresses_and_cookies_have_its_path_and_scheme() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn a_session_outlives_an_outage_and_ends_with_its_tail_at_a_logout_or_a_refusal() {
     let site = Site::start().await;
     let (console, address) = start_console(&site).await;

@@ -3,9 +3,9 @@
 use ottla_tests::process::printed;
 use serde_json::{Value, json};
 
-use crate::provider::Provider;
-use crate::site::Site;
-use crate::{assert_says, until};
+use super::provider::Provider;
+use super::site::Site;
+use super::{assert_says, until};
 
 /// The output of a command, or its error.
 fn outcome(site: &Site, line: &str) -> Result<String, String> {
@@ -36,6 +36,7 @@ async fn commands_act_as_the_person_from_login_to_logout() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn a_consumer_outlives_its_tokens_and_an_outage_but_not_a_refusal() {
     let site = Site::start().await;
     site.provider.state.lock().lifetime_s = 4;

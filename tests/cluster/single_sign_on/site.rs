@@ -7,8 +7,8 @@ use std::sync::Arc;
 use ottla_testing::free_ports;
 use ottla_tests::process::{DevProcess, ottla_binary, printed, run};
 
-use crate::provider::Provider;
-use crate::until;
+use super::provider::Provider;
+use super::until;
 
 pub(crate) struct Site {
     pub provider: Arc<Provider>,
@@ -43,7 +43,7 @@ impl Running {
             self.child.try_wait().unwrap().is_some() || self.output().contains(text)
         })
         .await;
-        crate::assert_says(self.output(), text);
+        super::assert_says(self.output(), text);
     }
 }
 

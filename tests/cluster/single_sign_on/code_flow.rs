@@ -6,8 +6,8 @@ use ottla_common::config::Secret;
 use ottla_common::oidc::{CodeRequest, IdentityProvider, OidcError};
 use serde_json::{Value, json};
 
-use crate::assert_says;
-use crate::provider::{CLIENT_SECRET, Provider, code_request, config};
+use super::assert_says;
+use super::provider::{CLIENT_SECRET, Provider, code_request, config};
 
 async fn assert_invalid(provider: &Provider, reason: &str) {
     let error = provider.log_in().await.expect_err(reason);

@@ -8,8 +8,8 @@ use futures_util::future::join_all;
 use ottla_common::oidc::{IdentityProvider, OidcError, SignOn, TokenFile};
 use serde_json::{Value, json};
 
-use crate::provider::{Provider, config};
-use crate::{assert_says, until};
+use super::provider::{Provider, config};
+use super::{assert_says, until};
 
 /// A login in a file. Its tokens last an hour.
 struct Stored {

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::provider::{KEY_SEED, answer, changed, key_set, signed};
+use crate::single_sign_on::provider::{KEY_SEED, answer, changed, key_set, signed};
 
 /// `ORIGIN` stands for the mock's address.
 const TABLE: &str = include_str!("providers.json");

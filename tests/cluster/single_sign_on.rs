@@ -1,8 +1,6 @@
 //! Single sign-on against an identity provider in this process, which misbehaves on demand.
 //! `tests/console/sso.js` has the same with real providers and a browser.
 
-#![allow(clippy::unwrap_used, clippy::expect_used)]
-
 mod code_flow;
 mod command_line;
 mod console;

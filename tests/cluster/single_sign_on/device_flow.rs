@@ -3,8 +3,8 @@
 use ottla_common::oidc::OidcError;
 use serde_json::json;
 
-use crate::assert_says;
-use crate::provider::Provider;
+use super::assert_says;
+use super::provider::Provider;
 
 #[tokio::test]
 async fn polling_slows_down_when_asked_and_in_an_outage() {
