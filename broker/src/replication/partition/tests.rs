@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_common::clock::monotonic_ms;
-use ottla_common::types::{BrokerEpoch, BrokerId, TopicId};
+use ottla_common::types::{BrokerEpoch, BrokerId, TopicId, Zxid};
 use ottla_metadata::image::BrokerImage;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::records::{BatchBuilder, BatchOptions};
@@ -120,6 +120,8 @@ fn a_delayed_image_ends_a_lost_leadership_and_waits_for_no_change_of_role() {
     let replicas = replicas_on(&logs_in(&folder));
     let (mut image, delta) = image_of(&[("t", TopicId::random().unwrap())]);
     image.brokers.insert(this, BrokerImage::registered(this));
+    let topic = Arc::make_mut(image.topics.get_mut("t").unwrap());
+    topic.partitions[0].state_mzxid = Zxid(2000);
     replicas.apply(&image, &delta);
     let partition = replicas.partition("t", 0).unwrap();
     let mut after_election = |leader, leader_epoch| {
