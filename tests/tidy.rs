@@ -174,6 +174,9 @@ fn no_banned_words() {
             for (word, instead) in BANNED.iter().filter(|(word, _)| line.contains(word)) {
                 problems.push(format!("{path}:{number}: {word:?}: {instead}"));
             }
+            if line.contains(concat!(", ig", "nore = ")) && !path.starts_with("tests/cluster/") {
+                problems.push(format!("{path}:{number}: the gate runs only long cluster tests"));
+            }
         }
     }
     report(problems);

@@ -165,6 +165,7 @@ fn verify() -> anyhow::Result<()> {
     cargo("clippy --quiet --locked --workspace --all-targets -- -D warnings")?;
     cargo("build --quiet --locked")?;
     cargo("test --quiet --workspace")?;
+    cargo("test --quiet --workspace --test cluster -- --ignored")?;
     eprintln!("all checks passed");
     Ok(())
 }
