@@ -184,21 +184,16 @@ impl Partition {
         }
     }
 
-    /// Locks the role. Waits for an append that hangs, but does not make readers of the role wait
-    /// for it too.
-    fn wait_for_role(&self) -> RwLockWriteGuard<'_, Role> {
-        loop {
+    /// Takes the partition out of service and fails all waiting requests. Waits for an append that
+    /// hangs, but does not make readers of the role wait for it too.
+    pub(crate) fn retire(&self) {
+        let mut role = loop {
             let wait = if self.log().is_stalled() { Duration::ZERO } else { ROLE_WAIT };
             if let Some(role) = self.role.try_write_for(wait) {
-                return role;
+                break role;
             }
             std::thread::sleep(ROLE_WAIT);
-        }
-    }
-
-    /// Takes the partition out of service and fails all waiting requests.
-    pub(crate) fn retire(&self) {
-        let mut role = self.wait_for_role();
+        };
         *role = Role::without_leader(role.leader_epoch(), role.intake());
         drop(role);
         self.watchers().leadership_ended();
@@ -222,7 +217,7 @@ impl Partition {
         future.flush()?;
         self.log().local().retire_journal_entries()?;
         // Blocks appends, which hold this lock for reading.
-        let role = self.wait_for_role();
+        let role = self.role.write();
         let old = self.log().local();
         let left = old.bytes_between(future.log_end_offset(), old.log_end_offset());
         if left > MOVED_SIZE_AT_ONCE as u64 {
@@ -249,7 +244,7 @@ impl Partition {
     /// The log's start must be on disk, in the inventory too. Waits for the disk.
     pub(crate) fn mark_whole(&self) -> Result<(), StorageError> {
         // Neither a new leadership nor a follower's start marks the log meanwhile.
-        let _role = self.wait_for_role();
+        let _role = self.role.write();
         if self.log().tier().has_become_whole() {
             self.log().local().set_evicted(false)
         } else {
