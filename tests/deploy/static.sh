@@ -68,7 +68,13 @@ check "a name in /etc/hosts is resolved" round_trip coordinator.listed.test:2181
 check "a name in DNS is resolved" round_trip broker.served.test:9092 served
 check "the search domain applies" round_trip broker:9092 searched
 check "an unknown name is reported" fails_with missing.test ottla topics list -b missing.test:9092
-printf '%s\n' security.protocol=SASL_PLAINTEXT sasl.mechanism=GSSAPI sasl.kerberos.service.name=kafka >kerberos.properties
-check "Kerberos is refused with its cause" \
-    fails_with "statically linked" ottla topics list -b broker:9092 --command-config kerberos.properties
+cat >kerberos.properties <<'END'
+listeners=SASL_PLAINTEXT://127.0.0.4:9092
+security.inter.broker.protocol=SASL_PLAINTEXT
+sasl.enabled.mechanisms=GSSAPI
+listener.name.sasl_plaintext.gssapi.sasl.jaas.config=com.sun.security.auth.module.Krb5LoginModule required \
+    useKeyTab=true keyTab="kafka.keytab" principal="kafka/broker.served.test@SERVED.TEST";
+END
+check "Kerberos is refused with its cause" fails_with "statically linked" \
+    timeout 120 ottla-broker serve --id 2 --dir kerberos --coordinators coordinator.listed.test:2181 --config kerberos.properties
 echo "static: $passed passed, 0 failed"
