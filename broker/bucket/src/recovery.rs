@@ -214,6 +214,7 @@ impl Search<'_> {
         copies: &mut Copies<'_>,
     ) -> Result<(), BucketError> {
         let missing = self.missing(&found.manifest).await?;
+        let mut own = Copies::own(self.bucket, &found.manifest, self.listed);
         for (place, extent) in std::mem::take(&mut found.manifest.extents).into_iter().enumerate() {
             if missing.binary_search(&place).is_err() {
                 found.manifest.extents.push(extent);
@@ -224,11 +225,15 @@ impl Search<'_> {
             while base_offset < extent.end_offset {
                 let rest = Extent { base_offset, ..extent.clone() };
                 let fits = |copy: &copies::PieceCopy| copy.replaces(&found.manifest, &rest);
-                let part = if let Some(copy) = copies.find(base_offset, &fits).await? {
+                let copy = match copies.find(base_offset, &fits).await? {
+                    None => own.find(base_offset, &fits).await?,
+                    copy => copy,
+                };
+                let part = if let Some(copy) = copy {
                     copy.extent_for(&rest)
                 } else {
-                    let next = copies.next_start(base_offset).unwrap_or(i64::MAX);
-                    let end_offset = next.min(rest.end_offset);
+                    let next = [copies.next_start(base_offset), own.next_start(base_offset)];
+                    let end_offset = next.into_iter().flatten().fold(rest.end_offset, i64::min);
                     found.note_lost(base_offset..end_offset);
                     Extent { end_offset, ..rest }
                 };

@@ -35,6 +35,12 @@ fn salvaged_records_outrank_the_log_of_an_earlier_unclean_leader() {
     assert_eq!(run(328, None, &mut Vec::new()), Ok(()), "seed 328");
 }
 
+/// With this seed, a salvaged piece overlaps the extent before it, whose object a copy then lacks.
+#[test]
+fn a_missing_extent_is_read_from_the_piece_of_another() {
+    assert_eq!(run(963_589_806, None, &mut Vec::new()), Ok(()), "seed 963589806");
+}
+
 #[test]
 fn the_simulator_finds_each_seeded_mistake() {
     for mistake in Mistake::ALL {

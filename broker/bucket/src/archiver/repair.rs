@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use bytes::Bytes;
+use ottla_protocol::record_batch::batches;
 use tracing::warn;
 
 use super::writer::ManifestWriter;
@@ -95,22 +96,35 @@ pub(crate) async fn copy_extents(
         jobs.push(Box::pin(load_piece(bucket, extent)));
     }
     let loaded = each(jobs).await;
-    let (mut content, mut moved, mut damaged) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut pieces, mut damaged) = (Vec::new(), Vec::new());
     for (place, piece) in places.drain(..loaded.len()).zip(loaded) {
         match piece {
             Err(error) if error.is_loss() => damaged.push(manifest.extents[place].object.clone()),
             piece => {
-                moved.push((place, content.len() as u64));
-                content.extend_from_slice(&piece?);
+                let piece = piece?;
+                pieces.push((first_offset(&manifest.extents[place], &piece), place, piece));
             }
         }
     }
-    let Some(&(first, _)) = moved.first() else { return Ok(damaged) };
-    let object = writer.piece_key(manifest.extents[first].base_offset);
+    // A recovery finds an object by the offset in its name, and takes it for the first piece's.
+    pieces.sort_by_key(|(first, ..)| *first);
+    let Some(&(first, ..)) = pieces.first() else { return Ok(damaged) };
+    let (mut content, mut moved) = (Vec::new(), Vec::new());
+    for (_, place, piece) in pieces {
+        moved.push((place, content.len() as u64));
+        content.extend_from_slice(&piece);
+    }
+    let object = writer.piece_key(first);
     bucket.put(&object, content.into()).await?;
     for (place, position) in moved {
         let new = Extent { object: object.clone(), position, ..manifest.extents[place] };
         manifest.replace(place, new);
     }
     Ok(damaged)
+}
+
+/// Where the piece of an extent begins, which may be before the extent.
+fn first_offset(extent: &Extent, piece: &Bytes) -> i64 {
+    let first = batches(piece.slice(extent.index_bytes as usize..)).flatten().next();
+    first.map_or(i64::MAX, |batch| batch.header.base_offset).min(extent.base_offset)
 }

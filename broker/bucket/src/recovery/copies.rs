@@ -1,5 +1,6 @@
 //! The copies of a partition's records that its manifest does not name: pieces in tails, and
-//! *loose* objects, whose own manifest was never written, is missing, or has been replaced.
+//! *loose* objects, whose own manifest was never written, is missing, or has been replaced. The
+//! manifest's own objects may also have more records than their extents.
 
 use std::collections::HashSet;
 
@@ -100,13 +101,7 @@ impl<'a> Copies<'a> {
         pieces: &[(&Tail, &TailEntry)],
     ) -> Self {
         let named: HashSet<&str> = manifest.objects().collect();
-        let loose = |object: &'a Listed| {
-            let is_loose = object.key.ends_with(".log") && !named.contains(object.key.as_str());
-            let Rank { generation, sequence } = Rank::of(&object.key).filter(|_| is_loose)?;
-            Some(Loose { base_offset: sequence.try_into().ok()?, generation, object })
-        };
-        let mut unread: Vec<_> = listed.iter().filter_map(loose).collect();
-        unread.sort_unstable();
+        let unread = sorted(listed, &|key| !named.contains(key));
         let whole = pieces.iter().filter(|(tail, TailEntry { position, piece, .. })| {
             tail.name.directory_bytes + position + piece.index_bytes + piece.bytes <= tail.bytes
         });
@@ -119,6 +114,13 @@ impl<'a> Copies<'a> {
             is_cleaned: false,
         });
         Self { bucket, known: known.collect(), unread }
+    }
+
+    /// Those in the manifest's own objects. They only replace extents: what they have behind the
+    /// manifest's end was given up.
+    pub(super) fn own(bucket: &'a Bucket, manifest: &Manifest, listed: &'a [Listed]) -> Self {
+        let named: HashSet<&str> = manifest.objects().collect();
+        Self { bucket, known: Vec::new(), unread: sorted(listed, &|key| named.contains(key)) }
     }
 
     /// Forgets those of earlier writers, whose records an unclean election may have given up.
@@ -192,6 +194,18 @@ impl<'a> Copies<'a> {
     }
 }
 
+/// The wanted objects that have records.
+fn sorted<'a>(listed: &'a [Listed], is_wanted: &dyn Fn(&str) -> bool) -> Vec<Loose<'a>> {
+    let loose = |object: &'a Listed| {
+        let Rank { generation, sequence } = Rank::of(&object.key)?;
+        Some(Loose { base_offset: sequence.try_into().ok()?, generation, object })
+    };
+    let wanted = listed.iter().filter(|it| it.key.ends_with(".log") && is_wanted(&it.key));
+    let mut all: Vec<_> = wanted.filter_map(loose).collect();
+    all.sort_unstable();
+    all
+}
+
 /// Summarizes the first piece in `rest`, and says whether it lacks records.
 fn take_piece(
     key: &str,
@@ -205,7 +219,7 @@ fn take_piece(
     let content = rest.split_to(size).slice(index_bytes..);
     let first = batches(content.clone()).flatten().next().map(|batch| batch.header.base_offset);
     let Some((first, last)) = first.zip(index.blocks.last()) else { return Ok(Default::default()) };
-    // An object of copied pieces may begin before the offset in its name.
+    // An object of copied pieces that version 0.2 wrote may begin before the offset in its name.
     let base_offset = base_offset.unwrap_or(first).min(first);
     let is_cleaned = last_gap_end(content.clone(), base_offset).is_some();
     let aborted = index.aborted.iter().map(|each| (each.producer_id, each.first_offset)).collect();
