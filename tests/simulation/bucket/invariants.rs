@@ -34,7 +34,7 @@ pub(crate) async fn always(world: &mut World) -> Result<(), String> {
         check(missing.is_none(), || format!("manifest {name} names {missing:?}, which is gone"))?;
         last = Some(manifest);
     }
-    let (Some(pointer), Some(manifest)) = (pointer, last) else { return Ok(()) };
+    let (Some(pointer), Some(mut manifest)) = (pointer, last) else { return Ok(()) };
     let start = pointer.start_offset;
     check(start >= world.start, || format!("the start fell from {} to {start}", world.start))?;
     world.start = start;
@@ -44,6 +44,10 @@ pub(crate) async fn always(world: &mut World) -> Result<(), String> {
     let is_explained = start <= world.deleted
         || world.retention_bytes.is_some_and(|limit| kept >= limit || view.unclean_epoch >= 0);
     check(is_explained, || format!("records before {start} are gone, with {kept} bytes left"))?;
+    if pointer.leader_epoch < view.unclean_epoch && !pointer.has_records() {
+        // An unclean leader does not give up its log for deleted records, which no client reads.
+        manifest.advance_start(start);
+    }
     match compare(world, &manifest, &view.log).await {
         // The reader's downloads let the archivers run.
         Err(_) if world.pointer() != Some(pointer) => Ok(()),
