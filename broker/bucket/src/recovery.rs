@@ -9,7 +9,7 @@ pub mod salvage;
 
 use std::ops::Range;
 
-use self::copies::Copies;
+use self::copies::{Copies, Overlaps};
 use crate::archiver::writer::{manifest_names, manifests_among};
 use crate::bucket::{Bucket, try_each};
 use crate::error::BucketError;
@@ -214,7 +214,10 @@ impl Search<'_> {
         copies: &mut Copies<'_>,
     ) -> Result<(), BucketError> {
         let missing = self.missing(&found.manifest).await?;
-        let mut own = Copies::own(self.bucket, &found.manifest, self.listed);
+        if missing.is_empty() {
+            return Ok(());
+        }
+        let mut own = Overlaps::new(self.bucket, &found.manifest, self.listed);
         for (place, extent) in std::mem::take(&mut found.manifest.extents).into_iter().enumerate() {
             if missing.binary_search(&place).is_err() {
                 found.manifest.extents.push(extent);

@@ -10,10 +10,12 @@ use ottla_bucket::format::manifest::Manifest;
 use ottla_bucket::format::piece::{Chunk, PieceBuilder};
 use ottla_bucket::names::PartitionKey;
 use ottla_bucket::reader::{RemoteRead, RemoteReader, load_manifest};
+use ottla_bucket::recovery::assemble;
 use ottla_protocol::records::{BatchBuilder, BatchOptions};
 use tokio::time::{Instant, sleep};
 
 use crate::invariants;
+use crate::replica::{Kind, Replica};
 use crate::world::{KEY, World};
 
 /// Several times as long as an upload and the delay of deletions.
@@ -215,4 +217,23 @@ async fn a_long_read_gets_several_blocks_with_a_request_and_all_that_a_short_obj
     assert!(reader.read(&manifest, RemoteRead::at(COUNT - 1)).await.unwrap_err().is_loss());
     let requests = bucket.usage.gets.load(Ordering::Relaxed) - before;
     assert!(requests < 32, "{requests} requests");
+}
+
+/// An unclean leader may have aborted a transaction that the first piece has as committed.
+#[tokio::test(start_paused = true)]
+async fn what_a_piece_has_behind_its_extent_replaces_no_missing_object() {
+    let (bucket, key) = (World::calm(8, None).plain.clone(), PartitionKey { partition: 1, ..KEY });
+    let (mut log, mut manifest) = (Replica::default(), Manifest::empty(key, 0));
+    (0..6).for_each(|_| log.append(0, Kind::Plain));
+    let mut writer = ManifestWriter::new(bucket.clone(), key, 0);
+    for from in [0, 3] {
+        manifest.truncate(from);
+        let mut piece = PieceBuilder::new(from);
+        piece.add(log.read(from, 6), 6).unwrap();
+        writer.append(&mut manifest, piece, 0).await.unwrap();
+    }
+    writer.write(&mut manifest).await.unwrap();
+    bucket.delete_all(std::slice::from_ref(&manifest.extents[1].object)).await.unwrap();
+    let lost = assemble(&bucket, key, &[], None).await.unwrap().lost;
+    assert_eq!((lost.len(), lost.first()), (1, Some(&(3..6))));
 }

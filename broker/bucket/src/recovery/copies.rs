@@ -1,8 +1,8 @@
 //! The copies of a partition's records that its manifest does not name: pieces in tails, and
 //! *loose* objects, whose own manifest was never written, is missing, or has been replaced. The
-//! manifest's own objects may also have more records than their extents.
+//! manifest's own pieces may also begin before their extents.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 use bytes::Bytes;
 use ottla_protocol::record_batch::{batches, last_gap_end};
@@ -101,7 +101,7 @@ impl<'a> Copies<'a> {
         pieces: &[(&Tail, &TailEntry)],
     ) -> Self {
         let named: HashSet<&str> = manifest.objects().collect();
-        let unread = sorted(listed, &|key| !named.contains(key));
+        let unread = sorted(listed, &|loose| !named.contains(loose.object.key.as_str()));
         let whole = pieces.iter().filter(|(tail, TailEntry { position, piece, .. })| {
             tail.name.directory_bytes + position + piece.index_bytes + piece.bytes <= tail.bytes
         });
@@ -114,13 +114,6 @@ impl<'a> Copies<'a> {
             is_cleaned: false,
         });
         Self { bucket, known: known.collect(), unread }
-    }
-
-    /// Those in the manifest's own objects. They only replace extents: what they have behind the
-    /// manifest's end was given up.
-    pub(super) fn own(bucket: &'a Bucket, manifest: &Manifest, listed: &'a [Listed]) -> Self {
-        let named: HashSet<&str> = manifest.objects().collect();
-        Self { bucket, known: Vec::new(), unread: sorted(listed, &|key| named.contains(key)) }
     }
 
     /// Forgets those of earlier writers, whose records an unclean election may have given up.
@@ -194,14 +187,49 @@ impl<'a> Copies<'a> {
     }
 }
 
+/// What the manifest's own pieces have before their extents. What they have behind them does not
+/// count: an unclean leader may have given it up, or have ended its transactions otherwise.
+pub(super) struct Overlaps<'a> {
+    copies: Copies<'a>,
+    /// The base offset of the last extent, by object and position.
+    bases: HashMap<String, HashMap<u64, i64>>,
+}
+
+impl<'a> Overlaps<'a> {
+    pub(super) fn new(bucket: &'a Bucket, manifest: &Manifest, listed: &'a [Listed]) -> Self {
+        let mut bases: HashMap<_, HashMap<_, _>> = HashMap::new();
+        for Extent { object, position, base_offset, .. } in &manifest.extents {
+            bases.entry(object.clone()).or_default().insert(*position, *base_offset);
+        }
+        let unread = sorted(listed, &|own| {
+            let of_object = bases.get(&own.object.key);
+            of_object.is_some_and(|all| all.values().any(|base| own.base_offset < *base))
+        });
+        Self { copies: Copies { bucket, known: Vec::new(), unread }, bases }
+    }
+
+    pub(super) fn next_start(&self, offset: i64) -> Option<i64> {
+        self.copies.next_start(offset)
+    }
+
+    pub(super) async fn find(
+        &mut self,
+        offset: i64,
+        fits: &(dyn Fn(&PieceCopy) -> bool + Sync),
+    ) -> Result<Option<PieceCopy>, BucketError> {
+        let base = |copy: &PieceCopy| self.bases.get(&copy.object)?.get(&copy.position).copied();
+        self.copies.find(offset, &|copy| base(copy) > Some(offset) && fits(copy)).await
+    }
+}
+
 /// The wanted objects that have records.
-fn sorted<'a>(listed: &'a [Listed], is_wanted: &dyn Fn(&str) -> bool) -> Vec<Loose<'a>> {
+fn sorted<'a>(listed: &'a [Listed], is_wanted: &dyn Fn(&Loose<'_>) -> bool) -> Vec<Loose<'a>> {
     let loose = |object: &'a Listed| {
         let Rank { generation, sequence } = Rank::of(&object.key)?;
         Some(Loose { base_offset: sequence.try_into().ok()?, generation, object })
     };
-    let wanted = listed.iter().filter(|it| it.key.ends_with(".log") && is_wanted(&it.key));
-    let mut all: Vec<_> = wanted.filter_map(loose).collect();
+    let logs = listed.iter().filter(|it| it.key.ends_with(".log"));
+    let mut all: Vec<_> = logs.filter_map(loose).filter(is_wanted).collect();
     all.sort_unstable();
     all
 }
