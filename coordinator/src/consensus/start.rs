@@ -98,11 +98,12 @@ impl Ensemble {
         Ok((ensemble, live))
     }
 
-    /// Waits until the only member of an ensemble has applied the first entry of its term. Returns
-    /// false if the member stops before that.
+    /// Waits until the only member of an ensemble has applied the first entry of its term, and its
+    /// status shows it as the leader. Different threads do that, in either order. Returns false if
+    /// the member stops before that.
     fn until_it_leads(&self, end: &mut oneshot::Receiver<()>) -> bool {
         const STEP: Duration = Duration::from_millis(1);
-        while !self.session_tracker.is_in_force() {
+        while !(self.session_tracker.is_in_force() && self.is_leader()) {
             if end.try_recv() != Err(oneshot::error::TryRecvError::Empty) {
                 return false;
             }
@@ -302,4 +303,27 @@ async fn stop_with(
     mailbox.send(Event::Stop);
     let _ = (&mut end).await;
     peers.finish(PEERS_TIMEOUT).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_common::types::MemberId;
+
+    use super::*;
+
+    #[test]
+    fn a_single_member_has_not_started_until_its_status_shows_a_leader() {
+        let folder = ottla_testing::folder();
+        let options = EnsembleOptions::new(MemberId(1), folder.path());
+        let (loaded, randomness) = (load::load(&options).unwrap(), Randomness::new().unwrap());
+        let Built { ensemble, .. } =
+            build(&options, randomness, false, loaded, EventQueue::default(), None);
+        // Without a sender, a wait ends at once.
+        let (_, mut end) = oneshot::channel();
+
+        // The apply thread overtakes the driver.
+        ensemble.session_tracker.lead(1, &ensemble.live.machine(), 0);
+        assert!(ensemble.session_tracker.is_in_force());
+        assert!(!ensemble.until_it_leads(&mut end));
+    }
 }
