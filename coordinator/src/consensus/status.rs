@@ -99,16 +99,14 @@ impl SharedStatus {
     /// leader change always includes it.
     pub fn update(&self, node: &RaftNode, thoroughly: bool) {
         let now = node.leadership();
-        let has_changed = self.leadership.send_if_modified(|leadership| {
-            let has_changed = *leadership != now;
-            *leadership = now;
-            has_changed
-        });
-        if has_changed {
-            self.leader_changed(now.leader_id, node.member_id());
-        }
+        let has_changed = *self.leadership.borrow() != now;
         if thoroughly || has_changed {
             *self.raft.lock() = Some(node.status());
+        }
+        if has_changed {
+            self.leader_changed(now.leader_id, node.member_id());
+            // Last, so that whoever sees the new leader finds the rest.
+            self.leadership.send_replace(now);
         }
     }
 
