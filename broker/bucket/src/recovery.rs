@@ -217,6 +217,7 @@ impl Search<'_> {
         if missing.is_empty() {
             return Ok(());
         }
+        let unclean_epoch = tails::unclean_epoch(&found.manifest, self.pieces);
         let mut own = Overlaps::new(self.bucket, &found.manifest, self.listed);
         for (place, extent) in std::mem::take(&mut found.manifest.extents).into_iter().enumerate() {
             if missing.binary_search(&place).is_err() {
@@ -227,7 +228,10 @@ impl Search<'_> {
             let mut base_offset = extent.base_offset.max(found.manifest.start_offset);
             while base_offset < extent.end_offset {
                 let rest = Extent { base_offset, ..extent.clone() };
-                let fits = |copy: &copies::PieceCopy| copy.replaces(&found.manifest, &rest);
+                let fits = |copy: &copies::PieceCopy| {
+                    copy.replaces(&found.manifest, &rest)
+                        && !copy.may_have_other_outcomes(&rest, unclean_epoch)
+                };
                 let copy = match copies.find(base_offset, &fits).await? {
                     None => own.find(base_offset, &fits).await?,
                     copy => copy,

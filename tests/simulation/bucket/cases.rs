@@ -219,6 +219,33 @@ async fn a_long_read_gets_several_blocks_with_a_request_and_all_that_a_short_obj
     assert!(requests < 32, "{requests} requests");
 }
 
+/// An unclean leader may have aborted a transaction that an earlier upload has as committed.
+#[tokio::test(start_paused = true)]
+async fn transactions_from_before_an_unclean_election_replace_no_later_object() {
+    let open = Kind::InTransaction(7);
+    for (kind, unclean_epoch, is_lost) in
+        [(open, 1, true), (open, -1, false), (Kind::Plain, 1, false)]
+    {
+        let (bucket, key) =
+            (World::calm(8, None).plain.clone(), PartitionKey { partition: 1, ..KEY });
+        let mut log = Replica::default();
+        let mut manifest = Manifest { unclean_epoch, ..Manifest::empty(key, 0) };
+        (0..4).for_each(|_| log.append(0, kind));
+        let mut writer = ManifestWriter::new(bucket.clone(), key, 0);
+        for generation in [0, 1] {
+            writer.stay_above(generation, None);
+            manifest.truncate(0);
+            let mut piece = PieceBuilder::new(0);
+            piece.add(log.read(0, 4), 4).unwrap();
+            writer.append(&mut manifest, piece, 0).await.unwrap();
+        }
+        writer.write(&mut manifest).await.unwrap();
+        bucket.delete_all(std::slice::from_ref(&manifest.extents[0].object)).await.unwrap();
+        let lost = assemble(&bucket, key, &[], None).await.unwrap().lost;
+        assert_eq!(lost.first(), is_lost.then_some(&(0..4)), "{kind:?}, {unclean_epoch}");
+    }
+}
+
 /// An unclean leader may have aborted a transaction that the first piece has as committed.
 #[tokio::test(start_paused = true)]
 async fn what_a_piece_has_behind_its_extent_replaces_no_missing_object() {
