@@ -180,8 +180,8 @@ impl SharedStatus {
     }
 
     pub(super) fn status(&self, applied: Zxid) -> EnsembleStatus {
-        let raft = self.raft.lock().clone();
         let Leadership { term, leader_id } = *self.leadership.borrow();
+        let raft = self.raft.lock().clone();
         let applied_index = applied.0.unsigned_abs();
         let committed_index = raft.as_ref().map_or(0, |raft| raft.commit_index);
         let last_index = raft.as_ref().map_or(0, |raft| raft.last_index);
