@@ -48,6 +48,8 @@ patch_tests() { # FOLDER
     # For a missing client certificate 0097 knows only bad_certificate (42); Ottla sends certificate_required (116).
     patch_with_sed 's/if (\(event.str().find("alert number \)42\(") != std::string::npos\))/if (\142\2 || \1116\2)/' \
         "$1/0097-ssl_verify.cpp" || return 1
+    # 0081 waits 6 s for sessions of 5 s to expire, but the runner replaces that timeout with 6 s.
+    patch_with_sed '/Wait session timeout + 1s/,+1s/rd_sleep(6)/rd_sleep(7)/' "$1/0081-admin.c" || return 1
     # 0103 gives the client's own main thread 1 ms to refuse a second init_transactions(), too little on a busy machine.
     patch_with_sed '/finish on first \]/,/ERR__STATE/s/init_transactions(p, 1)/init_transactions(p, 3000)/' \
         "$1/0103-transactions.c"
