@@ -105,7 +105,7 @@ impl SharedStatus {
         }
         if has_changed {
             self.leader_changed(now.leader_id, node.member_id());
-            // Last, so that whoever sees the new leader finds the rest.
+            // Publish this last: a reader that sees the new leader must also see the new role.
             self.leadership.send_replace(now);
         }
     }

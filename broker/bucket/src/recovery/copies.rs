@@ -63,13 +63,13 @@ impl PieceCopy {
         is_safe && starts.chain([offsets.start]).all(agrees)
     }
 
-    /// Whether an unclean election may lie between its upload and the extent's. The same
-    /// transactions may then have ended otherwise, which only the extent's own index would say.
+    /// Whether an unclean election may have happened between the uploads of this copy and of the
+    /// extent. It can change a transaction's outcome, and only the extent's index records that.
     pub(super) fn may_have_other_outcomes(&self, extent: &Extent, unclean_epoch: i32) -> bool {
         let (Writer::Tail { leader_epoch: own } | Writer::Loose { generation: own }) = self.writer;
         let wanted = Rank::of(&extent.object).map_or(i32::MAX, |rank| rank.generation);
         let has_transactions = !(self.piece.ended.is_empty() && self.piece.unended.is_empty());
-        // The objects of a missing page are the manifest's own, however old they are.
+        // A gap stands for a missing page, whose own objects may predate the election.
         has_transactions && own < wanted.min(unclean_epoch) && !extent.is_gap()
     }
 
