@@ -47,6 +47,7 @@ class Repository(unittest.TestCase):
         path = f"{self.top}/target/tools:{os.environ['PATH']}"
         self.environment = {"PATH": path, "HOME": str(self.top)}
         self.table = 'rust = "1.0.0"\n[areas]\nBOTH = ["one", "two"]\n[gate]\n[setup]\n[slow]\n'
+        self.table += '[needs]\njars = ["java"]\nnpm = ["node"]\nrare = ["java", "no-such-program"]\n'
         self.git("init", "--quiet")
 
     def write(self, name: str, text: str) -> Path:
@@ -179,7 +180,7 @@ class Slow(Repository):
         for name in ("new", "old", "never", "long"):
             self.step("slow", name)
         rows = [("new", 1, "2026-02-01"), ("old", 1, "2026-01-01"), ("long", 9000, "2025-01-01")]
-        text = "".join(f"{name}\tabc\tpassed\t{seconds}\t1\t{day}T00:00:00Z\n" for name, seconds, day in rows)
+        text = "".join(f"{name}\tabc\tpassed\t{seconds}\t1\t{day}T00:00:00Z\tabc\n" for name, seconds, day in rows)
         self.write(".ci/results.tsv", text)
         self.commit()
         self.assertIn("have not run: long", self.expect(self.start("--slow", "--minutes", "60"), 0, "never old new"))
@@ -234,6 +235,86 @@ class Slow(Repository):
         self.step("slow", "client", watches=["moved"])
         self.commit()
         self.assertIn("client watches moved, which does not exist", self.expect(self.start("--list"), 2, ""))
+
+
+class Needs(Repository):
+    def setUp(self) -> None:
+        super().setUp()
+        self.step("setup", "fetch", "[ ! -e target/offline ]", needs=["jars"])
+        self.step("slow", "java", needs=["jars"])
+        self.step("slow", "plain")
+
+    def row(self, step: str) -> dict[str, str]:
+        head, *rows = (line.split("\t") for line in (self.top / ".ci/results.tsv").read_text().splitlines())
+        return next(dict(zip(head, row, strict=True)) for row in rows if row[0] == step)
+
+    def test_a_download_runs_only_for_the_steps_that_need_it(self) -> None:
+        self.step("slow", "node", needs=["npm"])
+        self.commit()
+        self.expect(self.start("plain", "node"), 0, "plain node")
+        self.expect(self.start("java"), 0, "fetch java")
+        self.expect(self.start("java", "--without", "npm"), 0, "fetch java")
+
+    def test_a_skipped_step_is_named_and_keeps_its_last_pass(self) -> None:
+        self.write(".ci/results.tsv", "java\tabc\tpassed\t900\t1\t2026-01-01T00:00:00Z\tabc\n")
+        commit = self.commit()[:10]
+        printed = self.expect(self.start("--slow", "--without", "jars"), 0, "plain")
+        for text in ("(needs jars: left out by --without)", "newest run: java", "that of java, at 2026-01-01T00:00:00Z on abc"):
+            self.assertIn(text, printed)
+        self.assertIn("steps: 1 passed, 0 failed, 1 skipped", printed)
+        self.assertEqual(self.results(), {"java": f"skipped {commit}", "plain": f"passed {commit}"})
+        kept = [self.row("java")[column] for column in ("seconds", "last_pass", "last_pass_commit")]
+        self.assertEqual(kept, ["900", "2026-01-01T00:00:00Z", "abc"])
+        self.expect(self.start("--slow"), 0, "fetch java")
+
+    def test_a_pass_outlasts_a_skip_until_a_watched_file_changes(self) -> None:
+        base = self.commit()
+        self.write("one/file", "changed")
+        self.commit()
+        self.expect(self.start("--changed", "--since", base), 0, "fetch java plain")
+        self.expect(self.start("java", "--without", "jars"), 0, "")
+        self.expect(self.start("--changed", "--since", base), 0, "")
+        self.write("one/file", "changed again")
+        self.expect(self.start("--changed", "--since", base, "java"), 0, "fetch java")
+
+    def test_a_missing_program_skips_the_step_and_nothing_is_built_for_it(self) -> None:
+        self.step("setup", "build", 'true "$binaries"')
+        self.step("slow", "odd", 'true "$binaries"', needs=["jars", "rare"])
+        commit = self.commit()[:10]
+        printed = self.expect(self.start("odd"), 0, "")
+        self.assertIn("needs rare: no no-such-program on the PATH", printed)
+        self.assertIn("without any pass: java plain odd", printed)
+        self.assertEqual(self.results(), {"odd": f"skipped {commit}"})
+
+    def test_a_failed_download_is_red_and_holds_back_only_its_steps(self) -> None:
+        commit = self.commit()[:10]
+        self.write("target/offline", "")
+        printed = self.expect(self.start("--slow"), 1, "fetch plain")
+        for text in ("FAILED: fetch", "have not run: java", "--without jars", "1 passed, 1 failed, 0 skipped"):
+            self.assertIn(text, printed)
+        self.assertEqual(self.results(), {"plain": f"passed {commit}"})
+
+    def test_without_takes_the_usual_lists_and_refuses_what_has_no_effect(self) -> None:
+        self.step("gate", "test", phase=2)
+        self.step("slow", "node", needs=["npm"])
+        self.commit()
+        for flags in (["--without=jars,npm"], ["--without", "JARS, npm"], ["--without", "jars", "--without", "npm"]):
+            self.expect(self.start("java", "node", *flags), 0, "")
+        self.assertIn("(skipped, needs npm", self.expect(self.start("--list", "--without", "npm"), 0, ""))
+        for wrong in ("jar", ""):
+            self.assertIn("takes jars, npm, rare", self.expect(self.start("--slow", "--without", wrong), 2, ""))
+        for gate in ([], ["--phase", "2"], ["test"]):
+            self.assertIn("is for slow steps", self.expect(self.start(*gate, "--without", "jars"), 2, ""))
+
+    def test_an_unknown_need_and_a_need_in_the_gate_are_refused(self) -> None:
+        table = self.table
+        self.step("slow", "typo", needs=["jar"])
+        self.commit()
+        self.assertIn("typo has an unknown need", self.expect(self.start("--list"), 2, ""))
+        self.table = table
+        self.step("gate", "test", phase=2, needs=["jars"])
+        self.commit()
+        self.assertIn("test is in the gate", self.expect(self.start("--list"), 2, ""))
 
 
 if __name__ == "__main__":

@@ -11,9 +11,10 @@ import sys
 import time
 from pathlib import Path
 
-from . import gate, results, slow, steps, tools
+from . import gate, needs, results, slow, steps, tools
 from .checkout import RESULTS, Checkout, Watch
 from .lanes import Lanes
+from .needs import Lacks
 from .steps import Refusal, Step, Table
 
 DESCRIPTION = """\
@@ -29,8 +30,11 @@ variables:
   OTTLA_BINARIES  a folder of built programs, which named and slow steps then use; no result is recorded
   SUITES_DIR      the folder for downloads and builds of foreign code (default: target/suites)
 
-Needs Linux, Rust, a C compiler, Python 3.11 with venv, a JDK with mvn, and Node.js; the slow steps also Go, a C++
-compiler, cmake and micromamba. It installs the rest with apt-get. The steps' output is kept in target/ci/logs."""
+The gate needs Linux, Rust, a C compiler and Python 3.11 with venv; the slow steps also a C++ compiler and micromamba.
+It installs the rest with apt-get. The steps' output is kept in target/ci/logs.
+
+Some slow steps also need jars (a JDK and mvn), npm or go; --list shows which. They are skipped if the program is missing,
+or if --without names the need. A download that fails is an error."""
 
 
 def parse() -> argparse.Namespace:
@@ -47,6 +51,9 @@ def parse() -> argparse.Namespace:
     )
     parser.add_argument("--minutes", type=float, metavar="N", help="for --slow and --changed: stop after this time")
     parser.add_argument("--seed", type=int, metavar="N", help="repeat the random choices of an earlier run")
+    parser.add_argument(
+        "--without", action="append", default=[], metavar="NEEDS", help="skip the slow steps that need one of these: jars,npm,go"
+    )
     parser.add_argument("--list", action="store_true", help="print all steps, or those that the other arguments select")
     arguments = parser.parse_intermixed_args()
     if arguments.since is not None and not arguments.changed:
@@ -84,6 +91,14 @@ def select(arguments: argparse.Namespace, table: Table, checkout: Checkout) -> l
     return due
 
 
+def print_list(chosen: list[Step], table: Table, lacks: Lacks) -> None:
+    for step in chosen:
+        kind = f"phase {step.phase}" if step.phase else "slow" if step in table.slow else "setup"
+        cause = lacks.cause_of_skip(step)
+        action = f"(skipped, {cause})" if cause else step.run
+        print(f"{kind:<8} {step.name:<24} {step.limit_s:>5} s  {','.join(step.needs) or '-':<9} {action}")
+
+
 def given_programs() -> Path | None:
     folder = os.environ.get("OTTLA_BINARIES")
     if folder and not Path(folder, "ottla").is_file():
@@ -106,7 +121,7 @@ def stop_on_signals(lanes: Lanes) -> list[int]:
     return received
 
 
-def run(arguments: argparse.Namespace, chosen: list[Step], table: Table, checkout: Checkout) -> int:
+def run(arguments: argparse.Namespace, chosen: list[Step], table: Table, checkout: Checkout, lacks: Lacks) -> int:
     began, given = time.monotonic(), given_programs()
     is_whole_gate = not (arguments.steps or arguments.phase or arguments.slow or arguments.changed)
     if is_whole_gate and (given or arguments.seed is not None):
@@ -131,7 +146,7 @@ def run(arguments: argparse.Namespace, chosen: list[Step], table: Table, checkou
         if others := [step for step in chosen if not step.phase]:
             seed = random.randrange(1, 1 << 30) if arguments.seed is None else arguments.seed
             print(f"seed {seed}")
-            is_green &= slow.SlowRun(table, checkout, lanes, seed, given or target / "ci/bin", not given).run(others)
+            is_green &= slow.SlowRun(table, checkout, lanes, lacks, seed, given or target / "ci/bin", not given).run(others)
         if is_whole_gate or others:
             print("", *results.summary(checkout.top / RESULTS, table.slow), sep="\n")
         if is_whole_gate and is_green:
@@ -152,13 +167,14 @@ def main() -> int:
         sys.stdout.reconfigure(line_buffering=True, errors="replace")
     try:
         table = steps.read(checkout.top)
+        lacks = needs.find(table, arguments.without)
         chosen = select(arguments, table, checkout)
+        if arguments.without and chosen and all(step.phase for step in chosen):
+            raise Refusal("--without is for slow steps: the gate needs none of these")
         if arguments.list:
-            for step in chosen:
-                kind = f"phase {step.phase}" if step.phase else "slow" if step in table.slow else "setup"
-                print(f"{kind:<8} {step.name:<24} {step.limit_s:>5} s  {step.run}")
+            print_list(chosen, table, lacks)
             return 0
-        return run(arguments, chosen, table, checkout) if chosen else 0
+        return run(arguments, chosen, table, checkout, lacks) if chosen else 0
     except BrokenPipeError:
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         return 128 + signal.SIGPIPE

@@ -26,6 +26,14 @@ class Lanes:
     def seconds_left(self) -> float:
         return self.deadline - time.monotonic()
 
+    def skip(self, step: Step, cause: str) -> Outcome:
+        """Reports a step as skipped without starting it."""
+        outcome = Outcome(step, "skipped", 0, self.logs / f"{step.name}.log", cause)
+        outcome.log.write_text(f"skipped: {cause}\n")
+        self.outcomes.append(outcome)
+        print(f"=== {step.name} {verdict(outcome)}")
+        return outcome
+
     def run(self, steps: list[Step], variables: dict[str, str], may_start: Callable[[Step], bool]) -> Iterator[Outcome]:
         """Starts the steps in their order, as far as their lanes allow. Leaves out those that `may_start` refuses."""
         waiting = list(steps)

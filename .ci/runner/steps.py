@@ -3,7 +3,7 @@
 import fnmatch
 import re
 import tomllib
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -20,12 +20,17 @@ class Step:
     lane: str
     phase: int | None = None
     watches: tuple[str, ...] = ()
+    needs: tuple[str, ...] = ()
     alone: bool = False
     may_skip: bool = False
 
     @property
     def needs_programs(self) -> bool:
         return "$binaries" in self.run
+
+    def prepares(self, step: "Step") -> bool:
+        """Whether this step of the setup must run before that slow one."""
+        return bool(set(self.needs) & set(step.needs)) if self.needs else step.needs_programs
 
     def can_run_beside(self, other: "Step") -> bool:
         return not self.alone and not other.alone and self.lane != other.lane
@@ -38,6 +43,8 @@ class Step:
 @dataclass(frozen=True)
 class Table:
     rust: str
+    # The programs that each need calls for.
+    needs: dict[str, list[str]]
     gate: list[Step]
     setup: list[Step]
     slow: list[Step]
@@ -55,23 +62,28 @@ def read(top: Path) -> Table:
             suite = re.search(r"tests/\S+", keys.get("run", ""))
             keys.setdefault("lane", suite[0] if suite else name)
             keys["watches"] = tuple(path for word in keys.get("watches", []) for path in table["areas"].get(word, [word]))
+            keys["needs"] = tuple(keys.get("needs", []))
             try:
                 step = Step(name, **keys)
             except TypeError as error:
                 raise Refusal(f".ci/steps.toml: {name}: {error}") from None
-            if problem := problem_of(step, section, top):
+            if problem := problem_of(step, section, table["needs"], top):
                 raise Refusal(f".ci/steps.toml: {name} {problem}")
             if any(other.name == name for steps in sections.values() for other in steps):
                 raise Refusal(f".ci/steps.toml: two steps have the name {name}")
             sections[section].append(step)
-    return Table(table["rust"], **sections)
+    return Table(table["rust"], table["needs"], **sections)
 
 
-def problem_of(step: Step, section: str, top: Path) -> str | None:
+def problem_of(step: Step, section: str, needs: Collection[str], top: Path) -> str | None:
     if step.phase not in ((1, 2, 3) if section == "gate" else (None,)):
         return "needs the phase 1, 2 or 3 if it is in the gate, and none otherwise"
     if bool(step.watches) != (section == "slow"):
         return "must watch something if it is slow, and nothing otherwise"
+    if step.needs and section == "gate":
+        return "is in the gate, which must pass without any of the needs"
+    if any(need not in needs for need in step.needs):
+        return f"has an unknown need; give a list of these: {', '.join(needs)}"
     missing = [path for path in step.watches if not (top / path).exists() and not (top / f"{path}.rs").exists()]
     return f"watches {missing[0]}, which does not exist" if missing else None
 

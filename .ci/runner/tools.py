@@ -5,7 +5,7 @@ import subprocess
 
 # The tests read these. They would change seeds, sizes or expected output, or send a suite to somebody's own cluster.
 REMOVED_PREFIXES = ("OTTLA_", "PROPTEST_")
-REMOVED = {"BOOTSTRAP", "BROKER", "BROKER_DATA", "BROKERS", "COORDINATORS", "SERVER_COMMAND"}
+REMOVED = {"BOOTSTRAP", "BROKER", "BROKER_DATA", "BROKERS", "CLIENTS", "COORDINATORS", "SERVER_COMMAND"}
 REMOVED |= {"FIXTURE", "MODES", "ONLY", "PARTS", "QUICK", "RECORD", "RECORDS", "RESUME", "TESTS", "UPDATE"}
 KEPT = {"OTTLA_JAVA_LIBS"}
 

@@ -52,9 +52,13 @@ node_modules() { # FOLDER
     echo "$folder/node_modules"
 }
 
-# Installs these Debian packages, unless they are there. That needs root.
+# Installs these Debian packages, unless they are there. Returns 77 without root or apt-get, and 1 if the download fails.
 debian_packages() { # PACKAGE...
     [ "$(dpkg-query --show --showformat '${db:Status-Status}\n' "$@" 2>&1 | sort -u)" != installed ] || return 0
+    if [ "$(id -u)" != 0 ] || ! command -v apt-get >/dev/null; then
+        echo "skipped: only root with apt-get can install the packages $*" >&2
+        return 77
+    fi
     {
         apt-get update -q || true
         DEBIAN_FRONTEND=noninteractive apt-get install -qy --no-install-recommends -o DPkg::Lock::Timeout=300 "$@"

@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
-# Tiered storage and restores against a real MinIO. Needs a build with the feature s3, micromamba and a JDK.
-# usage: run.sh FOLDER [PART...] [--rounds N] [--objects N]
+# Tiered storage and restores against a real MinIO. Needs a build with the feature s3, and micromamba.
+# usage: run.sh FOLDER [PART...] [--rounds N] [--java] [--objects N]
 #
-#   access faults restore late           the default
-#   kafka                                compares with a tiered Kafka
+#   access faults restore late           the default. With --java, Kafka's consumer reads in `faults` too; needs a JDK with mvn
+#   kafka                                compares with a tiered Kafka; needs a JDK with mvn
 #   full                                 a full disk; needs root
 #   protected                            Object Lock and server-side encryption
 #   throttled slow-line paged            a store or a line that pushes back

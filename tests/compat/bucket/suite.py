@@ -81,7 +81,7 @@ def wake_a_deposed_leader(rig, load, victim):
 
 
 def faults(arguments, base):
-    """Both clients read every record once, while brokers are killed or frozen and the bucket misbehaves."""
+    """The clients read every record once, while brokers are killed or frozen and the bucket misbehaves."""
     with Rig(arguments.ottla, base) as rig:
         rig.start()
         rig.create("tiered", 3, TIERED)
@@ -114,8 +114,9 @@ def faults(arguments, base):
 
         values = disturbed(rig, lambda: rig.read("tiered", 3))
         expect(all(each.check("tiered", values, "librdkafka") is None for each in (load, later)), "librdkafka misses records")
-        of_java = disturbed(rig, lambda: rig.read_with_java("tiered", len(values)))
-        expect(sorted(of_java) == sorted(values), "Kafka's consumer reads other records")
+        if arguments.java:
+            of_java = disturbed(rig, lambda: rig.read_with_java("tiered", len(values)))
+            expect(sorted(of_java) == sorted(values), "Kafka's consumer reads other records")
         wanted = min(load.acknowledged["tiered"], key=load.acknowledged["tiered"].get)
         expect(wanted in rig.ottla("search", "tiered", f'"{wanted} "'), "a search misses an evicted record")
         rig.ottla("configs", "set", "group", "queue", "share.auto.offset.reset=earliest", "share.isolation.level=read_committed")
@@ -266,8 +267,11 @@ def main():
     parser.add_argument("ottla")
     parser.add_argument("parts", nargs="*", help=", ".join(PARTS))
     parser.add_argument("--rounds", type=int, default=len(FAULTS), help="of the part `faults`")
+    parser.add_argument("--java", action="store_true", help="in the part `faults`, read with Kafka's consumer too")
     parser.add_argument("--objects", type=int, default=1_000_000, help="of the part `large`")
     arguments = parser.parse_args()
+    if arguments.java and arguments.parts and "faults" not in arguments.parts:
+        parser.error("--java needs the part `faults`")
     for name in arguments.parts or ["access", "faults", "restore", "late"]:
         base = tempfile.mkdtemp(prefix="ottla-bucket-")
         try:

@@ -1,11 +1,11 @@
 #!/usr/bin/env -S sh -c 'exec "${0%/*}/../../harness/python" "$0" "$@"'
 """Consumer groups of the classic protocol, as applications and operators use them.
 
-usage: groups.py OTTLA KAFKA     the program `ottla`; the script tests/compat/java/kafka
+usage: groups.py OTTLA [KAFKA]     the program `ottla`; the script tests/compat/java/kafka
 
 Two consumers share a topic, with eager and with cooperative assignors, and as static members; one leaves; the
-broker is killed with SIGKILL and must still know the offsets and members. Then Kafka's own tools reset, read and
-delete offsets, and describe, list and delete groups. In the end `dump-log` reads the broker's records.
+broker is killed with SIGKILL and must still know the offsets and members. With KAFKA, Kafka's own tools then reset,
+read and delete offsets, and describe, list and delete groups. In the end `dump-log` reads the broker's records.
 """
 
 import os
@@ -194,6 +194,10 @@ def operate(server, kafka, members):
     deleted = tool(kafka, server, "consumer-groups", "--delete", "--group", "eager", "--group", "console")
     check("--delete", "was successful" in deleted, True)
     check("groups after --delete", [g.group_id for g in admin.list_consumer_groups().result().valid], ["static"])
+
+
+def delete_topic(server):
+    admin = admin_of(server)
     admin.delete_topics(["orders"])["orders"].result()
     began = time.monotonic()
     while committed(server, "static") and time.monotonic() - began < 10:
@@ -224,8 +228,7 @@ def tool_without_server(kafka, name, *args):
     return done.stdout
 
 
-def main():
-    ottla, kafka = sys.argv[1:3]
+def main(ottla, kafka=None):
     began = time.monotonic()
     with tempfile.TemporaryDirectory() as folder:
         server = GroupServer(ottla, folder)
@@ -239,8 +242,14 @@ def main():
             producer.flush()
             members = protocols(server)
             survive(server, members)
-            operate(server, kafka, members)
-            dump(server, kafka)
+            if kafka:
+                operate(server, kafka, members)
+            else:
+                for member in members:
+                    member.consumer.close()
+            delete_topic(server)
+            if kafka:
+                dump(server, kafka)
         finally:
             server.kill()
     print(f"groups: {passed} passed, {failed} failed, {time.monotonic() - began:.0f} s")
@@ -248,4 +257,4 @@ def main():
 
 
 if __name__ == "__main__":
-    main()
+    main(*sys.argv[1:])

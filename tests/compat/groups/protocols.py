@@ -1,11 +1,11 @@
 #!/usr/bin/env -S sh -c 'exec "${0%/*}/../../harness/python" "$0" "$@"'
 """Consumer groups of the consumer protocol (KIP-848), and groups with members of both protocols.
 
-usage: protocols.py OTTLA KAFKA     the program `ottla`; the script tests/compat/java/kafka
+usage: protocols.py OTTLA [KAFKA]     the program `ottla`; the script tests/compat/java/kafka
 
 Members of Java's client 4.4 (each in its own process) and of librdkafka read a topic while they join, leave and are
 killed. Every record must be read at least once. Then Kafka's own tools manage these groups, and `dump-log` reads
-the broker's records.
+the broker's records. Without KAFKA, processes with librdkafka replace the Java members, and the tools are left out.
 """
 
 import os
@@ -30,6 +30,7 @@ CONFIGS = ["group.initial.rebalance.delay.ms=100", "group.consumer.min.heartbeat
            "group.consumer.assignment.interval.ms=200"]
 CLASSIC = {"session.timeout.ms": "4000", "heartbeat.interval.ms": "300",
            "partition.assignment.strategy": "org.apache.kafka.clients.consumer.CooperativeStickyAssignor"}
+RDKAFKA_CLASSIC = {**CLASSIC, "partition.assignment.strategy": "cooperative-sticky"}
 
 
 class Writer(threading.Thread):
@@ -60,12 +61,18 @@ class Seen:
         self.reads += 1
 
 
-class JavaMember:
+class ProcessMember:
+    """A member in a process of its own, which can be killed."""
+
     def __init__(self, place, seen, group, protocol, **configs):
         server, kafka, topic = place
-        own = {"group.protocol": protocol, **(CLASSIC if protocol == "classic" else {}), **configs}
+        if kafka:
+            program, classic = [kafka, "source", os.path.join(HERE, "Member.java")], CLASSIC
+        else:
+            program, classic = [sys.executable, os.path.join(HERE, "member.py")], RDKAFKA_CLASSIC
+        own = {"group.protocol": protocol, **(classic if protocol == "classic" else {}), **configs}
         self.process = subprocess.Popen(
-            [kafka, "source", os.path.join(HERE, "Member.java"), server.address, group, topic, *(f"{k}={v}" for k, v in own.items())],
+            [*program, server.address, group, topic, *(f"{k}={v}" for k, v in own.items())],
             stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True,
             env={**os.environ, "KAFKA_TIER": "1", "KAFKA_HEAP_OPTS": "-Xmx192M"})
         self.assigned, self.seen, self.lines = set(), seen, []
@@ -100,7 +107,7 @@ class RdkafkaMember:
         server, _, topic = place
         own = {"group.protocol": protocol, **configs}
         if protocol == "classic":
-            own |= {**CLASSIC, "partition.assignment.strategy": "cooperative-sticky"}
+            own |= RDKAFKA_CLASSIC
         self.assigned, self.seen = set(), seen
         self.consumer = Consumer({
             "bootstrap.servers": server.address, "group.id": group, "auto.offset.reset": "earliest",
@@ -136,7 +143,12 @@ def are_shared(members):
 
 
 def kind(place, group):
-    listed = tool(place[1], place[0], "groups", "--list")
+    server, kafka, _ = place
+    if not kafka:
+        admin = admin_of(server)
+        listed = admin.list_consumer_groups().result().valid
+        return next((each.type.name.capitalize() for each in listed if each.group_id == group), None)
+    listed = tool(kafka, server, "groups", "--list")
     return next((row[1] for row in rows(listed) if row[0] == group), None)
 
 
@@ -161,18 +173,18 @@ def consumers(place):
     """Members of the consumer protocol join, leave and are killed."""
     writer, seen = begin(place)
     group = "new"
-    java = JavaMember(place, seen, group, "consumer")
-    check("new: one member", are_shared([java]), True)
+    first = ProcessMember(place, seen, group, "consumer")
+    check("new: one member", are_shared([first]), True)
     rdkafka = RdkafkaMember(place, seen, group, "consumer")
-    check("new: two members", are_shared([java, rdkafka]), True)
+    check("new: two members", are_shared([first, rdkafka]), True)
     static = {"group.instance.id": "named", "group.remote.assignor": "range"}
-    named = JavaMember(place, seen, group, "consumer", **static)
-    check("new: three members", are_shared([java, rdkafka, named]), True)
-    java.kill()
+    named = ProcessMember(place, seen, group, "consumer", **static)
+    check("new: three members", are_shared([first, rdkafka, named]), True)
+    first.kill()
     check("new: a member is killed", are_shared([rdkafka, named]), True)
     named.close()
     # If it starts slowly, its session has expired and it joins as a new member. So it names its assignor again.
-    named = JavaMember(place, seen, group, "consumer", **static)
+    named = ProcessMember(place, seen, group, "consumer", **static)
     check("new: a static member restarts", are_shared([rdkafka, named]), True)
     place[0].kill()
     place[0].start()
@@ -188,10 +200,10 @@ def mixed(place):
     writer, seen = begin(place)
     group = "mixed"
     old = RdkafkaMember(place, seen, group, "classic")
-    older = JavaMember(place, seen, group, "classic")
+    older = ProcessMember(place, seen, group, "classic")
     check("mixed: two classic members", are_shared([old, older]), True)
     check("mixed: the type is classic", kind(place, group), "Classic")
-    new = JavaMember(place, seen, group, "consumer")
+    new = ProcessMember(place, seen, group, "consumer")
     check("mixed: members of both protocols", are_shared([old, older, new]), True)
     check("mixed: the type is consumer", kind(place, group), "Consumer")
     older.kill()
@@ -269,7 +281,7 @@ def dumped(place):
           re.findall(r"(?i).*(?:corrupt|could not|unknown|exception).*", done.stdout)[:3], [])
 
 
-def main(ottla, kafka):
+def main(ottla, kafka=None):
     with tempfile.TemporaryDirectory() as folder:
         server = GroupServer(ottla, folder, CONFIGS)
         try:
@@ -281,8 +293,11 @@ def main(ottla, kafka):
                 future.result()
             member = consumers((server, kafka, "orders"))
             mixed((server, kafka, "events"))
-            operate((server, kafka, "orders"), member)
-            dumped((server, kafka, "orders"))
+            if kafka:
+                operate((server, kafka, "orders"), member)
+                dumped((server, kafka, "orders"))
+            else:
+                member.close()
         finally:
             server.kill()
         log = open(os.path.join(folder, "log"), errors="replace").read()

@@ -4,7 +4,7 @@
 # Installs kcat with apt-get if it is missing, which needs root.
 set -u
 . "$(dirname "$0")/../../harness/suite.sh"
-command -v kcat >/dev/null || debian_packages kcat || exit 1
+command -v kcat >/dev/null || debian_packages kcat || exit
 use_broker "${1:-}"
 topic=probe$RANDOM passed=0 failed=0
 timeouts=(-X socket.timeout.ms=4000 -X message.timeout.ms=6000)

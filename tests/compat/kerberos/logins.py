@@ -20,6 +20,8 @@ from servers.realm import Realm
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 RULES = os.path.join(COMPAT, "..", "..", "common", "src", "kerberos", "rules.tsv")
+# They need jars or Go's modules.
+ONLY_WHEN_NAMED = ("java", "sarama")
 
 
 def check_java(site):
@@ -253,7 +255,7 @@ def main(ottla, *names):
     with tempfile.TemporaryDirectory() as base, Realm(f"{base}/realm", "EXAMPLE.TEST") as realm, Servers(ottla, base) as servers:
         site = Site(ottla, base, realm, servers)
         site.start()
-        for name in names or checks:
+        for name in names or [name for name in checks if name not in ONLY_WHEN_NAMED]:
             try:
                 checks[name](site)
                 print(f"passed: {name}", flush=True)

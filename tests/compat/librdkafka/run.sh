@@ -6,7 +6,7 @@
 # its own cluster: `acls`, `sasl`, `oidc`, `mutual` and `required`. PASSES names the passes to run (default: `plain` and these).
 # The sources come with the crate rdkafka-sys.
 # Needs cmake, make, python3, a C and a C++ compiler and the headers of zlib and OpenSSL; apt-get gets those of libcurl and RapidJSON
-# if they are missing. Builds once, in $SUITES_DIR (default: target/suites). 0098 also needs a JDK (17 or later) with mvn, and is omitted without.
+# if they are missing. Builds once, in $SUITES_DIR (default: target/suites). 0098 runs only when it is named, and also needs a JDK (17 or later) with mvn.
 # JOBS: the number of parallel tests in `plain` (default: 1). CLUSTERS: the same for the other passes (default: 4).
 # TIMEOUT_MULTIPLIER: for a busy machine (default: 1).
 set -uo pipefail
@@ -20,6 +20,8 @@ mkdir -p "$work"
 left_out="0139 0150 0107 0111"
 # These set segment.bytes below 1 MiB, which Kafka 4 refuses too.
 left_out+=" 0077 0129"
+# This one needs Kafka's jars.
+left_out+=" 0098"
 # PASS:TEST, the longest first.
 secured=(sasl:0081 acls:0081 oidc:0142 oidc:0126 sasl:0142 sasl:0097 mutual:0097 required:0097 acls:0119 acls:0109 acls:0115 sasl:0135)
 passes=" ${PASSES:-plain acls sasl oidc mutual required} "
@@ -216,15 +218,11 @@ export KAFKA_PATH=$data/kafka
 cd "$data" || exit 1
 # 0098 reads what Kafka's Java producer has written in transactions, with a program that it starts in this way.
 writer=$source/tests/java/TransactionProducerCli.java
-if [ $# -gt 0 ] && [[ $* != *0098* ]]; then
-    :
-elif [ -f "$writer" ] && "$here/../java/kafka" fetch >/dev/null; then
+if [[ $* = *0098* ]]; then
+    "$here/../java/kafka" fetch >/dev/null || exit
     mkdir java
     printf '%s\n' '#!/bin/sh' 'shift' "exec '$here/../java/kafka' source '$writer' \"\$@\"" >java/run-class.sh
     chmod +x java/run-class.sh
-else
-    echo "0098 is omitted: it needs Kafka's Java producer"
-    left_out="$left_out 0098"
 fi
 echo "logs of the tests: $data"
 : >table

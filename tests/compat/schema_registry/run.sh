@@ -1,12 +1,20 @@
 #!/usr/bin/env bash
 # Confluent's Python and JavaScript clients and franz-go's pkg/sr use the schema registry of `ottla dev`.
 # usage: run.sh FOLDER [CLIENT…]        CLIENT: python, javascript or go; by default all
-# Needs python3 with venv, node with npm, and Go. They download into $SUITES_DIR (default: target/suites).
+# These need python3 with venv, node with npm, or Go, and download into $SUITES_DIR (default: target/suites).
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 . "$here/../../harness/suite.sh"
 work=$SUITES_DIR/schema_registry
-for tool in npm go; do
+clients=("${@:2}")
+[ ${#clients[@]} -gt 0 ] || clients=(python javascript go)
+for client in "${clients[@]}"; do
+    case $client in
+    python) continue ;;
+    javascript) tool=npm ;;
+    go) tool=go ;;
+    *) echo "unknown client $client: there are python, javascript and go" >&2 && exit 2 ;;
+    esac
     command -v $tool >/dev/null || { echo "skipped: no $tool on the PATH"; exit 77; }
 done
 unset BROKER
@@ -33,8 +41,6 @@ run_go() {
         timeout 240 "$work/sr" "$registry"
 }
 
-clients=("${@:2}")
-[ ${#clients[@]} -gt 0 ] || clients=(python javascript go)
 failed=0
 for client in "${clients[@]}"; do
     "run_$client" || { echo "failed: $client"; failed=$((failed + 1)); }

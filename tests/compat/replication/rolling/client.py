@@ -1,6 +1,9 @@
 """A producer with acks=all and a consumer in a group, with confluent-kafka. Runs until its standard input ends.
 
-usage: client.py BOOTSTRAP TOPIC      prints "ready", then "acknowledged N read N errors N"
+usage: client.py [--idempotent] BOOTSTRAP TOPIC      prints "ready", then "acknowledged N read N errors N"
+
+With --idempotent, the producer is idempotent, as Java's and franz-go's are by default, and the group rebalances
+cooperatively, as franz-go's does.
 """
 
 import faulthandler
@@ -12,7 +15,8 @@ import time
 from confluent_kafka import Consumer, Producer
 
 TIMEOUT_S = 60
-bootstrap, topic = sys.argv[1:3]
+bootstrap, topic = sys.argv[-2:]
+is_idempotent = "--idempotent" in sys.argv[1:-2]
 # Standard error gets a trace, which is kept if the test fails.
 COMMON = {"bootstrap.servers": bootstrap, "debug": "broker,topic,cgrp"}
 errors, acknowledged, read = [], set(), set()
@@ -32,7 +36,7 @@ def delivered(error, message):
 
 
 def produce():
-    producer, number = Producer({**COMMON, "acks": "all"}), 0
+    producer, number = Producer({**COMMON, "acks": "all", "enable.idempotence": is_idempotent}), 0
     while not stopped.is_set():
         producer.produce(topic, f"{number}".encode(), on_delivery=delivered)
         number += 1
@@ -45,6 +49,7 @@ def main():
     faulthandler.register(signal.SIGQUIT)
     consumer = Consumer({
         **COMMON, "group.id": f"{topic}-readers", "auto.offset.reset": "earliest",
+        "partition.assignment.strategy": "cooperative-sticky" if is_idempotent else "range,roundrobin",
         # librdkafka 2.16 can deadlock when it discards the handle of a stopped broker on which an OffsetForLeaderEpoch
         # request still waits (https://github.com/confluentinc/librdkafka/issues/5476). Requests wait that long if the
         # pause before a reconnect, by default up to 10 s, lasts until the next restart of that broker.

@@ -6,16 +6,38 @@
 # commit, which are built once, and is upgraded, downgraded and upgraded again. `features` runs features.py instead: an
 # upgrade with a mirror, a queue and the registry in use, and with the command lines of both versions. `mirrors` runs
 # mirrors.py: mirrors that COMMIT has left in every state continue.
-# Needs a JDK with mvn, python3 with venv, and Go. Downloads into $SUITES_DIR (default: target/suites).
+# CLIENTS names some of librdkafka, java and franz-go (default: all).
+# Needs python3 with venv, for java a JDK with mvn, and for franz-go Go. Downloads into $SUITES_DIR (default: target/suites).
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 . "$here/../../../harness/suite.sh"
 use_binaries "${1:-}"
 work=$SUITES_DIR/rolling
 mkdir -p "$work"
-kafka=$here/../../java/kafka
-"$kafka" fetch >/dev/null
-(cd "$here" && GOPATH=$SUITES_DIR/go/path GOCACHE=$SUITES_DIR/go/cache GOFLAGS=-modcacherw go build -o "$work/client" .)
+python=$top/tests/harness/python
+loads=()
+
+add_load() { # CLIENT
+    case $1 in
+    librdkafka) loads+=("librdkafka=$python $here/client.py" "librdkafka-idempotent=$python $here/client.py --idempotent") ;;
+    java)
+        "$here/../../java/kafka" fetch >/dev/null
+        loads+=("java=$here/../../java/kafka source $here/Client.java")
+        ;;
+    franz-go)
+        command -v go >/dev/null || { echo "skipped: no go on the PATH"; exit 77; }
+        (cd "$here" && GOPATH=$SUITES_DIR/go/path GOCACHE=$SUITES_DIR/go/cache GOFLAGS=-modcacherw go build -o "$work/client" .)
+        loads+=("franz-go=$work/client")
+        ;;
+    *) echo "unknown client $1: there are librdkafka, java and franz-go" >&2 && exit 2 ;;
+    esac
+}
+
+case ${3:-} in
+'') for client in ${CLIENTS:-librdkafka java franz-go}; do add_load "$client"; done ;;
+features | mirrors) ;;
+*) echo "unknown part $3: there are features and mirrors" >&2 && exit 2 ;;
+esac
 earlier=$binaries
 if [ $# -gt 1 ]; then
     earlier=$work/$2/target/debug
@@ -31,9 +53,5 @@ if [ $# -gt 1 ]; then
     # docs/operate/upgrade.md).
     [[ $("$earlier/ottla" --version) != "ottla 0.1."* ]] || export RETRY_EOF=1
 fi
-python=$top/tests/harness/python
-case ${3:-} in features | mirrors) exec "$python" "$here/$3.py" "$binaries" "$earlier" ;; esac
-exec "$python" "$here/rolling.py" "$binaries" "$earlier" \
-    "java=$kafka source $here/Client.java" \
-    "librdkafka=$python $here/client.py" \
-    "franz-go=$work/client"
+[ -z "${3:-}" ] || exec "$python" "$here/$3.py" "$binaries" "$earlier"
+exec "$python" "$here/rolling.py" "$binaries" "$earlier" "${loads[@]}"
