@@ -31,10 +31,10 @@ variables:
   SUITES_DIR      the folder for downloads and builds of foreign code (default: target/suites)
 
 The gate needs Linux, Rust, a C compiler and Python 3.11 with venv; the slow steps also a C++ compiler and micromamba.
-It installs the rest with apt-get. The steps' output is kept in target/ci/logs.
+It installs the rest with apt-get, which needs root. The steps' output is kept in target/ci/logs.
 
-Some slow steps also need jars (a JDK and mvn), npm or go; --list shows which. They are skipped if the program is missing,
-or if --without names the need. A download that fails is an error."""
+Some slow steps also need jars (a JDK and mvn), npm, go or a browser; --list shows which. They are skipped if a
+program for that is missing, or if --without names the need. A download that fails is an error."""
 
 
 def parse() -> argparse.Namespace:
@@ -52,7 +52,7 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--minutes", type=float, metavar="N", help="for --slow and --changed: stop after this time")
     parser.add_argument("--seed", type=int, metavar="N", help="repeat the random choices of an earlier run")
     parser.add_argument(
-        "--without", action="append", default=[], metavar="NEEDS", help="skip the slow steps that need one of these: jars,npm,go"
+        "--without", action="append", default=[], metavar="NEEDS", help="skip the slow steps with these needs, as in jars,npm,go"
     )
     parser.add_argument("--list", action="store_true", help="print all steps, or those that the other arguments select")
     arguments = parser.parse_intermixed_args()
@@ -96,7 +96,7 @@ def print_list(chosen: list[Step], table: Table, lacks: Lacks) -> None:
         kind = f"phase {step.phase}" if step.phase else "slow" if step in table.slow else "setup"
         cause = lacks.cause_of_skip(step)
         action = f"(skipped, {cause})" if cause else step.run
-        print(f"{kind:<8} {step.name:<24} {step.limit_s:>5} s  {','.join(step.needs) or '-':<9} {action}")
+        print(f"{kind:<8} {step.name:<24} {step.limit_s:>5} s  {','.join(step.needs) or '-':<16} {action}")
 
 
 def given_programs() -> Path | None:

@@ -69,7 +69,7 @@ class SlowRun:
         red = [outcome for outcome in outcomes if outcome.result == "failed"]
         report(outcomes, red, f"--seed {self.seed} ")
         if needs := [need for outcome in red if outcome.step in self.table.setup for need in outcome.step.needs]:
-            print(f"If this machine cannot reach their registries, skip the steps that need them: --without {','.join(needs)}")
+            print(f"If this machine cannot reach their registries, add --without {','.join(needs)} to skip their steps.")
         ended = [outcome.step for outcome in outcomes if outcome.result != "stopped"]
         if left := [step.name for step in steps if step not in ended]:
             print(f"{len(left)} steps have not run: {' '.join(left)}")

@@ -56,7 +56,7 @@ node_modules() { # FOLDER
 debian_packages() { # PACKAGE...
     [ "$(dpkg-query --show --showformat '${db:Status-Status}\n' "$@" 2>&1 | sort -u)" != installed ] || return 0
     if [ "$(id -u)" != 0 ] || ! command -v apt-get >/dev/null; then
-        echo "skipped: only root with apt-get can install the packages $*" >&2
+        echo "cannot install the packages $*: that needs root and apt-get" >&2
         return 77
     fi
     {

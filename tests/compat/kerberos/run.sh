@@ -8,6 +8,7 @@ here=$(cd "$(dirname "$0")" && pwd)
 . "$here/../../harness/suite.sh"
 use_binaries "${1:-}"
 shift
+[[ " $* " != *" sarama "* ]] || command -v go >/dev/null || { echo "skipped: no go on the PATH"; exit 77; }
 . "$here/packages.sh"
 environment=$(venv kerberos gssapi kafka-python)
 script=logins.py

@@ -59,7 +59,7 @@ patch_tests() { # FOLDER
 
 build() {
     [ -x "$build/tests/test-runner" ] && return 0
-    cc -E - <<<'#include <curl/curl.h>' >/dev/null 2>&1 || debian_packages libcurl4-openssl-dev || return 1
+    cc -E - <<<'#include <curl/curl.h>' >/dev/null 2>&1 || debian_packages libcurl4-openssl-dev || return
     rapidjson && copy_source || return 1
     cmake -S "$work/source" -B "$build" -DCMAKE_BUILD_TYPE=Debug "-DCMAKE_C_FLAGS_DEBUG=-O0 -fmacro-prefix-map=$work/source/tests/=" \
         "-DCMAKE_CXX_FLAGS_DEBUG=-O0 -fmacro-prefix-map=$work/source/tests/= -I$work/include/usr/include" \
@@ -206,7 +206,7 @@ run_all_secured() {
 }
 
 source=$work/source
-build || exit 1
+build || exit
 export runner=$build/tests/test-runner limit=$((240 * ${TIMEOUT_MULTIPLIER:-1})) pass BROKERS
 export -f run_entry did_something
 data=$(mktemp -d)

@@ -7,7 +7,8 @@
 # upgrade with a mirror, a queue and the registry in use, and with the command lines of both versions. `mirrors` runs
 # mirrors.py: mirrors that COMMIT has left in every state continue.
 # CLIENTS names some of librdkafka, java and franz-go (default: all).
-# Needs python3 with venv, for java a JDK with mvn, and for franz-go Go. Downloads into $SUITES_DIR (default: target/suites).
+# Needs python3 with venv. `java` also needs a JDK with mvn, and `franz-go` needs Go.
+# Downloads into $SUITES_DIR (default: target/suites).
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 . "$here/../../../harness/suite.sh"
