@@ -35,6 +35,7 @@ use std::time::Duration;
 
 use futures_util::future::{BoxFuture, LocalBoxFuture};
 use ottla_bucket::bucket::Bucket;
+use ottla_common::container::health::HealthSocket;
 use ottla_common::coordination::client::Client;
 use ottla_common::panics::PanicAlarm;
 use ottla_common::problems::Problems;
@@ -86,6 +87,7 @@ pub struct RunningBroker {
     /// The URL of the schema registry, if `schema.registry.listen` is set.
     pub registry_url: Option<String>,
     parts: Arc<Parts>,
+    pages: Arc<BrokerPages>,
     client: Client,
     /// Keeps a counter (generation) for each log directory, in the directory and in the tree. A
     /// directory that is behind the tree at startup was replaced by an older copy.
@@ -212,7 +214,7 @@ impl Broker {
             &background,
         )
         .await?;
-        let pages = BrokerPages {
+        let pages = Arc::new(BrokerPages {
             parts: parts.clone(),
             broker_epoch: broker_epoch.clone(),
             connections: limits.broker_wide(),
@@ -222,8 +224,8 @@ impl Broker {
             protected_mode: protected_mode.clone(),
             has_joined: AtomicBool::default(),
             coordinators: CoordinatorSurvey::default(),
-        };
-        let http_address = monitoring::start(&config, pages, &background).await?;
+        });
+        let http_address = monitoring::start(&config, pages.clone(), &background).await?;
         let registrar = joining::registrar(&parts, &client, &seen, &addresses, &protected_mode);
         let is_leaving = registrar.is_leaving.clone();
         background.spawn(registrar.run(registered, background.clone()));
@@ -245,6 +247,7 @@ impl Broker {
             http_address,
             registry_url,
             parts,
+            pages,
             client,
             directories,
             broker_epoch,
@@ -259,6 +262,12 @@ impl RunningBroker {
     /// For tools and tests in the same process.
     pub fn parts(&self) -> &Arc<Parts> {
         &self.parts
+    }
+
+    /// Answers the container's health check while the broker serves.
+    pub fn report_health(&self, socket: &HealthSocket) {
+        let pages = self.pages.clone();
+        socket.answer(&self.serving, move || Box::pin(pages.clone().container_health()));
     }
 
     /// Waits until the broker cannot continue. The caller must then [stop](Self::stop) it.

@@ -24,6 +24,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::future::BoxFuture;
+use ottla_common::container::health::ServerHealth;
 use ottla_common::http::monitoring::{Pages, encode_durations};
 use ottla_common::metrics::Durations;
 use ottla_common::net::SharedLimits;
@@ -67,6 +68,15 @@ pub(crate) struct BrokerPages {
 }
 
 impl BrokerPages {
+    /// `/ready`, and whether `/health` would say `degraded`.
+    pub(crate) async fn container_health(self: Arc<Self>) -> ServerHealth {
+        match self.readiness().await {
+            Err(_) => ServerHealth::NotReady,
+            Ok(()) if self.faults().is_empty() => ServerHealth::Ready,
+            Ok(()) => ServerHealth::Degraded,
+        }
+    }
+
     /// Whether this broker is registered, and the cluster has a controller.
     fn joined(&self) -> Result<(), String> {
         if self.broker_epoch.borrow().is_none() {

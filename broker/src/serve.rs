@@ -8,6 +8,8 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, LocalBoxFuture};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use ottla_common::config::{ConfigError, Settings, Source};
+use ottla_common::container::health::HealthSocket;
+use ottla_common::container::{ServerKind, data_dirs};
 use ottla_common::logging;
 use ottla_common::logging::LogFormat;
 use ottla_common::process::optimization::warn_if_unoptimized;
@@ -119,9 +121,12 @@ pub fn start_problems(config: &BrokerConfig) -> BoxFuture<'_, Vec<String>> {
 pub fn run(serve: &Serve) -> anyhow::Result<()> {
     open_files::raise_limit();
     freed_memory::keep_returning();
+    let health = HealthSocket::open(ServerKind::Broker);
     let config = serve.config()?;
+    data_dirs::check(ServerKind::Broker, &config.log_dirs, None)?;
     logging::start(LogFormat::Text, "info")?;
     warn_if_unoptimized();
+    data_dirs::log(ServerKind::Broker, &config.log_dirs);
     block_on(Box::pin(async {
         let shutdown = Shutdown::new();
         let mut signalled = pin!(signalled());
@@ -135,6 +140,7 @@ pub fn run(serve: &Serve) -> anyhow::Result<()> {
                 return signal.map_err(Into::into);
             }
         };
+        broker.report_health(&health);
         for (listener, address) in &broker.addresses {
             println!("broker {} listens on {listener}://{address}", broker.broker_id);
         }

@@ -10,6 +10,7 @@ pub mod bucket_report;
 pub mod clock;
 pub mod cluster_tree;
 pub mod config;
+pub mod container;
 pub mod coordination;
 pub mod handover;
 pub mod healing;

@@ -7,6 +7,8 @@ use std::time::Duration;
 use anyhow::{Context, anyhow};
 use clap::Args;
 use ottla_common::config::{Settings, Source, providers};
+use ottla_common::container::health::HealthSocket;
+use ottla_common::container::{ServerKind, data_dirs};
 use ottla_common::logging;
 use ottla_common::logging::LogFormat;
 use ottla_common::platform::platform;
@@ -100,12 +102,17 @@ pub fn run(serve: &Serve) -> anyhow::Result<()> {
     platform().disable_huge_pages();
     open_files::raise_limit();
     freed_memory::keep_returning();
+    let health = HealthSocket::open(ServerKind::Coordinator);
     let Configured { settings, warnings, zookeeper } = serve.configured()?;
     let config = Config::from_settings(&settings)
         .context("configure the coordinator (--dir sets data.dir)")?;
+    let dirs = std::slice::from_ref(&config.data_dir);
+    let zookeepers_data_dir = zookeeper.as_ref().and_then(|folders| folders.snapshots.parent());
+    data_dirs::check(ServerKind::Coordinator, dirs, zookeepers_data_dir)?;
     let format = settings.read("log.format", LogFormat::Text, str::parse)?;
     logging::start(format, &settings.text("log.filter", "info"))?;
     warn_if_unoptimized();
+    data_dirs::log(ServerKind::Coordinator, dirs);
     for warning in warnings {
         tracing::warn!("{warning}");
     }
@@ -120,7 +127,7 @@ pub fn run(serve: &Serve) -> anyhow::Result<()> {
         .worker_threads(connection_threads())
         .enable_all()
         .build()?;
-    runtime.block_on(run_member(config))
+    runtime.block_on(run_member(config, &health))
 }
 
 /// Number of threads that serve connections: half the cores, since the log and the state machine
@@ -131,11 +138,12 @@ fn connection_threads() -> usize {
     cores.div_ceil(2)
 }
 
-async fn run_member(config: Config) -> anyhow::Result<()> {
+async fn run_member(config: Config, health: &HealthSocket) -> anyhow::Result<()> {
     let shutdown = Shutdown::new();
     let member_id = config.member_id;
     let server = Server::start(config, shutdown.clone()).await.context("start the coordinator")?;
     let signalled = shutdown::signalled();
+    server.report_health(health, &shutdown);
     println!("coordinator member {member_id} listens on {}", server.client_address);
     let failure = tokio::select! {
         signal = signalled => signal.map(|()| None)?,

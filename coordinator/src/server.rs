@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use ottla_common::audit::AuditLog;
+use ottla_common::container::health::{HealthSocket, ServerHealth};
 use ottla_common::http::monitoring::HttpAccess;
 use ottla_common::kerberos::KerberosAcceptor;
 use ottla_common::net::{self, ConnectionLimits, LimitKeys, Listener};
@@ -406,6 +407,17 @@ fn peer_guard(
 impl RunningServer {
     pub fn ensemble(&self) -> &Ensemble {
         self.service.ensemble()
+    }
+
+    /// Answers the container's health check, as `/ready` would, until `shutdown` fires.
+    pub fn report_health(&self, socket: &HealthSocket, shutdown: &Shutdown) {
+        let service = self.service.clone();
+        socket.answer(shutdown, move || {
+            let service = service.clone();
+            Box::pin(async move {
+                service.readiness().await.map_or(ServerHealth::NotReady, |()| ServerHealth::Ready)
+            })
+        });
     }
 
     /// Waits until the audit log has all its lines. To be called when the member has stopped.

@@ -16,7 +16,7 @@ check() { # WHAT COMMAND…
 }
 release() { "$top/deploy/release" --binaries "$binaries" --out release; }
 is_refused() { ! release 2>refusal && grep 'is not empty' refusal; }
-sums_match() { (cd release && sha256sum --check --strict SHA256SUMS && [ "$(wc -l <SHA256SUMS)" = 4 ]); }
+sums_match() { (cd release && sha256sum --check --strict SHA256SUMS && [ "$(wc -l <SHA256SUMS)" = 5 ]); }
 # The messages of panics name the source files of the crates that were really linked.
 linked_crates_are_listed() {
     grep -aohE 'registry/src/[^/]+/[A-Za-z0-9_-]+-[0-9]+\.[0-9]+\.[0-9]+[^/]*/' archive/bin/* | cut -d/ -f4 | sort -u >linked
@@ -25,12 +25,23 @@ linked_crates_are_listed() {
 }
 image_has_its_files() {
     local file=archive/share/ottla/container/Containerfile
-    [ "$(grep -c ^FROM $file) $(grep -c ^COPY $file)" = "1 2" ] && awk '/^COPY/ { print "archive/" $2 }' $file | xargs ls
+    [ "$(grep -c ^FROM $file) $(grep -c ^COPY $file)" = "1 3" ] &&
+        awk '/^COPY/ { for (n = 2; n < NF; n++) print "archive/" $n }' $file | xargs ls
+}
+symbols_fit() {
+    local program address
+    tar -xzf release/ottla-symbols-*.tgz || return
+    for program in ottla ottla-broker ottla-coordinator; do
+        address=$(nm "symbols/$program.debug" | awk '$3 == "main" { print $1 }')
+        [ "$(addr2line -fe "archive/bin/$program" "$address" | head -n 1)" != main ] || return
+        readelf --string-dump .gnu_debuglink "archive/bin/$program" | grep -F "$program.debug" || return
+        [ "$(nm "$binaries/$program" | awk '$3 == "main" { print $1 }')" = "${address:-none}" ] || return
+    done
 }
 lacks() { ! grep "$@"; }
 
 check "the release is built" release
-check "the checksums cover four files, and match" sums_match
+check "the checksums cover five files, and match" sums_match
 check "an earlier release is not overwritten" is_refused
 mkdir archive
 tar -xzf release/ottla-*-linux-*.tar.gz -C archive --strip-components 1
@@ -45,6 +56,7 @@ check "crates of the tests are not listed" lacks '^proptest ' "$licenses"
 check "the chart has its alerts" cmp ottla/files/monitoring/alerts.yml "$top/deploy/monitoring/alerts.yml"
 check "the archive has the chart's make-secrets" test -x archive/share/ottla/kubernetes/make-secrets
 check "the archive has all that its Containerfile copies" image_has_its_files
+check "the binaries are stripped, and their symbols are beside them" symbols_fit
 check "the archive has the tutorial" test -s archive/share/doc/ottla/docs/start/tutorial.md
 check "the archive's programs run the manual's cluster" "$top/tests/manual/pages.py" archive/bin docs/operate/cluster.md
 echo "release: $passed passed, 0 failed"

@@ -23,6 +23,7 @@ const COMMON: Order = &[
     ("security_protocol", &[]),
     ("panics", &[]),
     ("shutdown", &["panics"]),
+    ("container", &["shutdown"]),
     ("tasks", &[]),
     ("text", &[]),
     ("topic_name", &[]),

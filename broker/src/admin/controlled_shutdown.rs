@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_common::coordination::client::{Client, SessionState};
 use ottla_common::types::BrokerId;
 use ottla_metadata::config::BrokerConfig;
 use ottla_metadata::image::MetadataImage;
@@ -18,9 +19,13 @@ use tracing::{info, warn};
 use super::ClusterAdmin;
 use crate::controller::leaders::{Election, PartitionScan, rules_of};
 
+/// How long a stopping broker waits without a connection to a coordinator. This outlasts an election
+/// among them, and leaves most of the 10 s after which a container engine kills the broker.
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+
 impl ClusterAdmin {
     /// Announces the shutdown and waits up to `timeout` for the controller to move leaders and ISR
-    /// places.
+    /// places. Without the coordinators nothing can move, so it gives up earlier.
     pub(crate) async fn controlled_shutdown(&self, timeout: Duration) {
         let broker_id = self.config.broker_id;
         let image = self.image.load();
@@ -35,7 +40,13 @@ impl ClusterAdmin {
             self.image.wait_until(timeout, is_done).await;
             Ok::<_, ottla_common::coordination::client::CoordinationClientError>(())
         };
-        match tokio::time::timeout(timeout, moved).await {
+        let moved = tokio::select! {
+            moved = tokio::time::timeout(timeout, moved) => moved,
+            () = until_disconnected(&self.client) => {
+                return warn!("cannot reach the coordinators to move leaders; stopping anyway");
+            }
+        };
+        match moved {
             Ok(Ok(())) if !can_move_anything(&self.image.load(), &self.config) => {}
             Ok(Err(error)) => {
                 warn!(%error, "cannot announce the controlled shutdown; stopping anyway")
@@ -43,6 +54,18 @@ impl ClusterAdmin {
             _ => {
                 warn!("controlled shutdown timed out before all leaders had moved; stopping anyway")
             }
+        }
+    }
+}
+
+/// Completes when no coordinator has served the session for [`RECONNECT_TIMEOUT`].
+async fn until_disconnected(client: &Client) {
+    let is_connected = |state: &SessionState| matches!(state, SessionState::Connected { .. });
+    let mut session = client.session();
+    while session.wait_for(|state| !is_connected(state)).await.is_ok() {
+        let reconnected = tokio::time::timeout(RECONNECT_TIMEOUT, session.wait_for(is_connected));
+        if !matches!(reconnected.await, Ok(Ok(_))) {
+            return;
         }
     }
 }

@@ -29,7 +29,7 @@ impl Drop for MonitoringRuntime {
 /// Serves metrics and health checks if `http.listen` is set.
 pub(crate) async fn start(
     config: &BrokerConfig,
-    pages: BrokerPages,
+    pages: Arc<BrokerPages>,
     background: &Shutdown,
 ) -> Result<Option<SocketAddr>, Error> {
     background.spawn(pages.parts.metrics.clone().forget_idle_names(background.clone()));
@@ -56,7 +56,7 @@ pub(crate) async fn start(
         let _entered = handle.enter();
         let bound = TcpListener::from_std(bound).map_err(Error::Listen)?;
         let listener = Listener::new(bound, limits, LimitKeys::NONE);
-        background.spawn(serve(listener, Arc::new(pages), access, background.clone()))
+        background.spawn(serve(listener, pages, access, background.clone()))
     };
     background.spawn(async move {
         // A panic has been logged.

@@ -14,6 +14,7 @@ use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::os::fd::BorrowedFd;
 use std::os::unix::fs::FileExt;
+use std::os::unix::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
@@ -48,6 +49,15 @@ pub fn prepare_name_lookups() {
     if cfg!(target_feature = "crt-static") {
         raw::use_built_in_name_services();
     }
+}
+
+/// The address of a Unix socket that has no file, and so ends with its process. Only the container
+/// image needs one, so there is no fallback.
+pub fn abstract_socket(name: &str) -> io::Result<SocketAddr> {
+    #[cfg(target_os = "linux")]
+    return <SocketAddr as std::os::linux::net::SocketAddrExt>::from_abstract_name(name);
+    #[cfg(not(target_os = "linux"))]
+    Err(io::Error::new(io::ErrorKind::Unsupported, format!("the socket {name} needs Linux")))
 }
 
 struct Portable;

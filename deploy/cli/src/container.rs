@@ -3,9 +3,10 @@
 
 mod broker_id;
 pub(crate) mod cub;
+pub(crate) mod health;
+pub(crate) mod init;
 mod init_scripts;
 mod kafka;
-mod volumes;
 mod zookeeper;
 
 use std::ffi::OsString;
@@ -16,6 +17,8 @@ use std::time::Duration;
 use anyhow::Context;
 use clap::CommandFactory;
 use ottla_common::config::{ConfigError, Settings};
+use ottla_common::container::health::HealthSocket;
+use ottla_common::container::{ServerKind, data_dirs};
 use ottla_metadata::config::broker::{Environment, environment};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -42,14 +45,16 @@ pub(crate) fn run(line: &[OsString]) -> anyhow::Result<()> {
     if zookeeper::is_meant(&environment) {
         return zookeeper::run(&environment);
     }
+    let health = HealthSocket::open(ServerKind::Broker);
     init_scripts::run()?;
     let mut servers = kafka::servers(&environment, kafka::DEFAULT_ID)?;
+    data_dirs::check(ServerKind::Broker, &servers.broker.log_dirs, None)?;
     if let Some(reserved_max) = servers.generates_id_above {
         let found = broker_id::find(&servers.broker, reserved_max, &servers.zookeeper_path)?;
         let Some(id) = found else { return Ok(()) };
         servers = kafka::servers(&environment, &id)?;
     }
-    ottla_cli_servers::container::run(servers.broker, servers.coordinator)
+    ottla_cli_servers::container::run(servers.broker, servers.coordinator, &health)
 }
 
 /// Sends a text to a server that answers and then closes the connection.

@@ -31,12 +31,18 @@ pub fn run() -> ExitCode {
     // `ottla dev` runs servers, and `ottla bench` thousands of clients.
     ottla_common::process::open_files::raise_limit();
     let arguments: Vec<OsString> = std::env::args_os().collect();
+    if let Some(exit_code) = container::init::run_as_child(&arguments) {
+        return exit_code;
+    }
     let program = arguments.first().map(Path::new).unwrap_or(Path::new("ottla"));
     if program.ends_with(container::PROGRAM) {
         return output::exit_code("ottla", container::run(&arguments));
     }
     if program.ends_with(container::cub::PROGRAM) {
         return output::exit_code(container::cub::PROGRAM, container::cub::run(&arguments));
+    }
+    if program.ends_with(container::health::PROGRAM) {
+        return output::exit_code(container::health::PROGRAM, container::health::run(&arguments));
     }
     if let Some(tool) = kafka_tools::tool_name(program) {
         return kafka_tools::run(tool, arguments);

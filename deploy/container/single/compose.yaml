@@ -1,13 +1,14 @@
 # One broker with its own coordinator and the schema registry, without authentication, for development:
-#   docker compose up -d
+#   docker compose up --wait
 #   ottla topics create greetings
 # The host connects to localhost:9092 and http://localhost:8081, other services of this project to ottla:19092 and
-# http://ottla:8081. The ports are published on the host's loopback address only.
-name: ottla-single
+# http://ottla:8081. The ports are published on the host's loopback address only. The file .env names the project.
 
 services:
   ottla:
-    image: ottla
+    image: ${OTTLA_IMAGE:-ottla}
+    # No registry has this image.
+    pull_policy: never
     build:
       context: ../../..
       dockerfile: deploy/container/Containerfile
@@ -21,8 +22,8 @@ services:
       OTTLA_BROKER_INSECURE_LISTENERS: PLAINTEXT,HOST,REGISTRY
     volumes: ["data:/var/lib/kafka/data"]
     healthcheck:
-      test: ["CMD", "ottla", "topics", "list"]
-      interval: 5s
+      test: ["CMD", "ottla-health", "--strict"]
+      interval: 2s
 
 volumes:
   data:

@@ -6,6 +6,8 @@ use std::pin::pin;
 use anyhow::Context as _;
 use ottla_broker::broker::Broker;
 use ottla_broker::serve::{block_on, until_stopped};
+use ottla_common::container::health::HealthSocket;
+use ottla_common::container::{ServerKind, data_dirs};
 use ottla_common::logging;
 use ottla_common::logging::LogFormat;
 use ottla_common::process::freed_memory;
@@ -20,15 +22,25 @@ use crate::STOP_TIMEOUT;
 const READY_IN_KAFKA: &str = "Transitioning from RECOVERY to RUNNING; Kafka Server started";
 
 /// Runs the servers until SIGINT or SIGTERM, or until one fails.
-pub fn run(broker: BrokerConfig, coordinator: Option<CoordinatorConfig>) -> anyhow::Result<()> {
+pub fn run(
+    broker: BrokerConfig,
+    coordinator: Option<CoordinatorConfig>,
+    health: &HealthSocket,
+) -> anyhow::Result<()> {
     freed_memory::keep_returning();
     logging::start(LogFormat::Text, "info")?;
     warn_if_unoptimized();
+    data_dirs::log(ServerKind::Broker, &broker.log_dirs);
     block_on(Box::pin(async {
         let signalled = signalled();
         let shutdown = Shutdown::new();
         let mut member = None;
         if let Some(config) = coordinator {
+            if !broker.log_dirs.iter().any(|dir| config.data_dir.starts_with(dir)) {
+                let dirs = std::slice::from_ref(&config.data_dir);
+                data_dirs::check(ServerKind::Coordinator, dirs, None)?;
+                data_dirs::log(ServerKind::Coordinator, dirs);
+            }
             let dir = config.data_dir.display().to_string();
             let started = Server::start(config, shutdown.clone()).await;
             member =
@@ -41,7 +53,7 @@ pub fn run(broker: BrokerConfig, coordinator: Option<CoordinatorConfig>) -> anyh
                 () = shutdown.stopped() => anyhow::bail!("the coordinator has failed; see above"),
             }
         };
-        let served = serve(broker, stopped).await;
+        let served = serve(broker, health, stopped).await;
         // After the broker, which needs the coordinator to hand over its leaderships.
         shutdown.finish(STOP_TIMEOUT).await;
         if let Some(member) = member {
@@ -54,6 +66,7 @@ pub fn run(broker: BrokerConfig, coordinator: Option<CoordinatorConfig>) -> anyh
 
 async fn serve(
     config: BrokerConfig,
+    health: &HealthSocket,
     stopped: impl Future<Output = anyhow::Result<()>> + Send,
 ) -> anyhow::Result<()> {
     let (mut stopped, shutdown) = (pin!(stopped), Shutdown::new());
@@ -65,6 +78,7 @@ async fn serve(
             return reason;
         }
     };
+    broker.report_health(health);
     for (listener, address) in &broker.addresses {
         println!("broker {} listens on {listener}://{address}", broker.broker_id);
     }

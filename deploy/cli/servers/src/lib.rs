@@ -17,6 +17,8 @@ use ottla_broker::error::Error as BrokerError;
 use ottla_broker::serve::{block_on, until_stopped};
 use ottla_cli_records::output::misuse;
 use ottla_common::config::{Settings, Source};
+use ottla_common::container::health::HealthSocket;
+use ottla_common::container::{ServerKind, data_dirs};
 use ottla_common::logging;
 use ottla_common::logging::LogFormat;
 use ottla_common::net::{SERVERS_PORTS, free_ports};
@@ -94,10 +96,12 @@ pub fn run(options: &DevOptions, on_ready: OnReady<'_>) -> anyhow::Result<()> {
     freed_memory::keep_returning();
     logging::start(LogFormat::Text, "warn")?;
     warn_if_unoptimized();
+    data_dirs::log(ServerKind::Broker, &[std::path::absolute(&options.dir)?]);
     block_on(Box::pin(serve(options, on_ready)))
 }
 
 async fn serve(options: &DevOptions, on_ready: OnReady<'_>) -> anyhow::Result<()> {
+    let health = HealthSocket::open(ServerKind::Broker);
     let coordinator_shutdown = Shutdown::new();
     let coordinators = start_coordinators(options, &coordinator_shutdown).await?;
     let addresses = coordinators
@@ -114,6 +118,9 @@ async fn serve(options: &DevOptions, on_ready: OnReady<'_>) -> anyhow::Result<()
         brokers.push(start_broker(options, id, &coordinator_address).await?);
     }
     let signalled = signalled();
+    if let Some(broker) = brokers.first() {
+        broker.report_health(&health);
+    }
     let secure = brokers.iter().filter_map(|broker| broker.addresses.get("SASL_SSL"));
     on_ready(DevAddresses {
         coordinator: coordinator_address,

@@ -9,10 +9,17 @@ use std::time::Instant;
 
 use clap::Args;
 use ottla_cli_servers::{DevAddresses, DevOptions, DevRegistry, SecurityProperties};
+use ottla_common::container::{self, ServerKind, data_dirs};
 
 use super::console::{DevCluster, DevConsoleArguments};
 use super::secure::{Addresses, LocalSecurity};
 use crate::output::{Output, misuse};
+
+/// The servers listen on loopback, which a published port does not reach.
+const IN_A_CONTAINER: &str = "\
+Only this container can reach these addresses, unless it uses the host's network.
+Published ports do not work with \"ottla dev\". For clients on the host, run this instead:
+  docker run -p 127.0.0.1:9092:9092 -e KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://localhost:9092 ottla";
 
 /// Flags of `ottla dev`.
 #[derive(Args, Debug)]
@@ -75,6 +82,7 @@ pub(crate) fn run(output: Output, arguments: DevArguments) -> anyhow::Result<()>
         None if arguments.demo => demo::folder(usual),
         None => usual,
     };
+    data_dirs::check(ServerKind::Broker, std::slice::from_ref(&dir), None)?;
     let is_secure = arguments.secure || LocalSecurity::exists(&dir);
     let security = is_secure.then(|| LocalSecurity::open(&dir)).transpose()?;
     let security = security.as_ref();
@@ -182,6 +190,9 @@ impl Ready {
         has_demo: bool,
     ) -> anyhow::Result<()> {
         if output.json {
+            if container::is_inside() {
+                eprintln!("{IN_A_CONTAINER}");
+            }
             return output.value(self);
         }
         let print = |line: String| output.line(line);
@@ -208,6 +219,11 @@ impl Ready {
             None => "security     none, for this machine only (--secure turns it on)".to_owned(),
         })?;
         print(format!("ready in {} ms, stop it with Ctrl-C\n", self.startup_ms))?;
+        let mut place = "another terminal";
+        if container::is_inside() {
+            print(format!("{IN_A_CONTAINER}\n"))?;
+            place = "this container (docker exec -it CONTAINER bash)";
+        }
         // The examples below carry no credentials, so a secure cluster would refuse them.
         if let Some(security) = security {
             return print(security.first_steps());
@@ -215,7 +231,7 @@ impl Ready {
         let bootstrap = self.brokers.values().next().cloned().unwrap_or_default();
         // Also for the default address: a profile or a variable may name another cluster.
         let flag = format!(" -b {bootstrap}");
-        print("Try in another terminal:".to_owned())?;
+        print(format!("Try in {place}:"))?;
         if has_demo {
             print(format!("  ottla{flag} lag"))?;
             return print(format!("  ottla{flag} why group fraud-check"));

@@ -1,10 +1,11 @@
 //! Makes the configs of a container that stands in for Kafka: the defaults of Kafka's images, the
 //! listeners that are open to the network, and the built-in coordinator.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
 use ottla_common::config::{Settings, Source};
+use ottla_common::container::{ServerKind, data_dirs};
 use ottla_common::net::is_loopback_host;
 use ottla_common::protected_mode;
 use ottla_common::security_protocol::SecurityProtocol;
@@ -13,7 +14,7 @@ use ottla_coordinator::server::Config as CoordinatorConfig;
 use ottla_metadata::config::broker::{BrokerConfig, Environment, Variables};
 use ottla_metadata::config::listeners::protocol_of;
 
-use super::{is_yes, own_settings, volumes};
+use super::{is_yes, own_settings};
 
 /// Where Apache's and Bitnami's images look for a file of the user's. Variables override it.
 const MOUNTED_FILES: [&str; 2] =
@@ -119,11 +120,12 @@ fn set_default(settings: &mut Settings, keys: &[&str], value: &str) {
 
 fn add_defaults(settings: &mut Settings, environment: &Environment, is_built_in: bool) {
     let is_bitnami = environment.keys().any(|name| name.starts_with("KAFKA_CFG_"));
-    let mut dirs = ["/var/lib/kafka/data", "/bitnami/kafka/data"];
+    let mut dirs = data_dirs::BROKER_DIRS;
     if is_bitnami {
-        dirs.reverse();
+        dirs.sort_by_key(|dir| !dir.starts_with("/bitnami/"));
     }
-    set_default(settings, &["log.dirs", "log.dir"], volumes::choose(dirs, "meta.properties"));
+    let chosen = dirs[data_dirs::choose(ServerKind::Broker, &dirs.map(PathBuf::from))];
+    set_default(settings, &["log.dirs", "log.dir"], chosen);
     if is_built_in && !is_bitnami {
         let older = ["advertised.host.name", "advertised.port", "host.name", "port"];
         let keys = [&["advertised.listeners", "listeners"][..], &older].concat();

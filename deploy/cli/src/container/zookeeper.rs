@@ -8,12 +8,14 @@ use std::path::Path;
 use anyhow::{Context, bail};
 use clap::Parser;
 use ottla_common::config::{Settings, is_service_link};
+use ottla_common::container::ServerKind;
+use ottla_common::container::data_dirs::{self, COORDINATOR_DIRS, ZooKeeperDirs};
 use ottla_common::text::java_options;
 use ottla_coordinator::serve::{self, Serve};
 use ottla_coordinator::zoo_cfg;
 use ottla_metadata::config::broker::Environment;
 
-use super::{exchange, is_yes, own_settings, volumes};
+use super::{exchange, is_yes, own_settings};
 use crate::context::block_on;
 use crate::output::Output;
 
@@ -80,6 +82,7 @@ pub(super) fn run(environment: &Environment) -> anyhow::Result<()> {
     // As in ZooKeeper's image, the file of an earlier start wins.
     let id_file = Path::new(&data_dir).join("myid");
     if !id_file.exists() {
+        data_dirs::refuse_unwritable(Path::new(&data_dir))?;
         let written =
             std::fs::create_dir_all(&data_dir).and_then(|()| std::fs::write(&id_file, id));
         written.with_context(|| format!("cannot write {}", id_file.display()))?;
@@ -221,19 +224,33 @@ fn refuse_security(name: &str, rest: &str, value: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// All data of a member is in its `dataLogDir`, which may thus be either directory of any image.
+fn choose_dirs<'a>(given: &'a ZooSettings, environment: &Environment) -> ZooKeeperDirs<'a> {
+    let [official, confluent, bitnami, _] = COORDINATOR_DIRS;
+    let mut own = if environment.contains_key("ZOOKEEPER_CLIENT_PORT") {
+        confluent
+    } else if environment.contains_key("ALLOW_ANONYMOUS_LOGIN") {
+        bitnami
+    } else {
+        official
+    };
+    let mut others = &COORDINATOR_DIRS[..];
+    if let Some(data_dir) = given.get("dataDir") {
+        (own.data_dir, others) = (data_dir, &[]);
+    }
+    let pairs = [own].into_iter().chain(others.iter().copied());
+    let choices: Vec<_> = pairs
+        .flat_map(|pair| [pair, ZooKeeperDirs { data_log_dir: pair.data_dir, ..pair }])
+        .collect();
+    let dirs: Vec<_> =
+        choices.iter().map(|pair| Path::new(pair.data_log_dir).join("ottla")).collect();
+    choices[data_dirs::choose(ServerKind::Coordinator, &dirs)]
+}
+
 /// What the images do where nothing is `given`: they serve anyone, on all addresses.
 fn defaults(given: &ZooSettings, id: &str, environment: &Environment) -> ZooSettings {
     let is_set = |name: &str| environment.contains_key(name);
-    let (data_dir, log_dir) = if is_set("ZOOKEEPER_CLIENT_PORT") {
-        ("/var/lib/zookeeper/data", "/var/lib/zookeeper/log")
-    } else if is_set("ALLOW_ANONYMOUS_LOGIN") {
-        ("/bitnami/zookeeper/data", "/bitnami/zookeeper/data")
-    } else {
-        ("/data", "/datalog")
-    };
-    // All data of a member is in one of the two.
-    let data_dir = given.get("dataDir").map_or(data_dir, String::as_str);
-    let log_dir = volumes::choose([log_dir, data_dir], "ottla");
+    let ZooKeeperDirs { data_dir, data_log_dir } = choose_dirs(given, environment);
     let own_line = given.get(&format!("server.{id}"));
     let own_client = own_line.and_then(|line| line.split_once(';')).map(|(_, client)| client);
     let is_dynamic = given.contains_key("dynamicConfigFile");
@@ -244,7 +261,7 @@ fn defaults(given: &ZooSettings, id: &str, environment: &Environment) -> ZooSett
         ("clientPortAddress", "0.0.0.0", !own_client.is_some_and(|client| client.contains(':'))),
         ("secureClientPortAddress", "0.0.0.0", given.contains_key("secureClientPort")),
         ("dataDir", data_dir, true),
-        ("dataLogDir", log_dir, !given.contains_key("dataDir") || is_set("ZOO_DATA_DIR")),
+        ("dataLogDir", data_log_dir, !given.contains_key("dataDir") || is_set("ZOO_DATA_DIR")),
         ("tickTime", "2000", true),
         ("ottla.insecure.listeners", if is_open { "CLIENT,PEER" } else { "" }, true),
     ];
