@@ -6,7 +6,6 @@ The variables are in environments.ini, and engine.py stands in for a container e
 iproute2, util-linux, openssl and Java's keytool; exits with 77 if it cannot create namespaces.
 """
 
-import configparser
 import functools
 import logging
 import os
@@ -20,22 +19,18 @@ import traceback
 import urllib.request
 from pathlib import Path
 
-from confluent_kafka import Consumer, Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 from kazoo.client import KazooClient
 
 from engine import DEPLOY, TIMEOUT_S, Engine
+from environments import FILES, SECRETS, services, write_jaas_file, write_stores
+from host_clients import client, from_host
 from kafka_modules import HOST_PORT, MODULES
 from servers import until
 
 SKIPPED = 77
 READY = "Transitioning from RECOVERY to RUNNING"
 OPEN = "serves anyone without authentication"
-SECRETS = "/etc/kafka/secrets"
-
-FILES = configparser.ConfigParser(interpolation=None, delimiters="=")
-FILES.optionxform = str
-FILES.read(Path(__file__).with_name("environments.ini"))
 
 CHECKS = {}
 # The names of those that run only with --all.
@@ -48,15 +43,8 @@ def check(function):
 
 def create(engine, project, command=(), **more):
     """The containers of a project, by name."""
-    containers = {}
-    for section in (name for name in FILES.sections() if name.startswith(f"{project}/")):
-        own = dict(FILES[section])
-        variables = {**(FILES[own.pop("like")] if "like" in own else {}), **own, **more}
-        for number in "123" if "{n}" in section else "1":
-            filled = {name: value.replace("{n}", number) for name, value in variables.items()}
-            name, ports = section.split("/")[1].replace("{n}", number), filled.pop("ports", "")
-            containers[name] = engine.create(name, filled, command, ports)
-    return containers
+    return {name: engine.create(name, each.variables, command, " ".join(f"{host}:{inner}" for host, inner in each.ports.items()))
+            for name, each in services(project, more).items()}
 
 
 def start(containers):
@@ -70,24 +58,6 @@ def start(containers):
 
 def up(engine, project, **more):
     return start(create(engine, project, **more))
-
-
-def client(address, more=None):
-    return {"bootstrap.servers": address, "broker.address.family": "v4", "log_level": 0, **(more or {})}
-
-
-def from_host(address, more=None, topic="host"):
-    """Writes a record in a transaction, and reads it in a group."""
-    producer = Producer({**client(address, more), "transactional.id": topic})
-    producer.init_transactions(TIMEOUT_S)
-    producer.begin_transaction()
-    producer.produce(topic, b"hello")
-    producer.commit_transaction(TIMEOUT_S)
-    consumer = Consumer({**client(address, more), "group.id": topic, "auto.offset.reset": "earliest"})
-    consumer.subscribe([topic])
-    record = consumer.poll(TIMEOUT_S)
-    assert record is not None and record.value() == b"hello", record and record.error()
-    consumer.close()
 
 
 def output(result):
@@ -139,30 +109,17 @@ def apache_plaintext(engine):
 @check
 def apache_ssl(engine):
     containers = create(engine, "apache-ssl")
-    for name in ("keystore", "ssl_key", "truststore"):
-        containers["broker"].write(f"{SECRETS}/kafka_{name}_creds", "example\n")
-    folder = containers["broker"].path(SECRETS)
-    subprocess.run(["sh", "-ec", """
-        new="openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
-        $new -subj /CN=authority -keyout ca.key -out ca.pem
-        $new -subj /CN=broker -keyout own.key -out own.pem -CA ca.pem -CAkey ca.key \
-            -addext basicConstraints=CA:FALSE -addext subjectAltName=DNS:localhost,DNS:broker
-        openssl pkcs12 -export -in own.pem -inkey own.key -passout pass:example -out kafka01.keystore.jks
-        keytool -importcert -noprompt -file ca.pem -storetype JKS -storepass example -keystore kafka.truststore.jks
-        chmod a+r *.jks"""], cwd=folder, check=True, capture_output=True)
+    login = write_stores(containers["broker"].path(SECRETS))
     start(containers)
-    files = {"ssl.ca.location": "ca.pem", "ssl.certificate.location": "own.pem", "ssl.key.location": "own.key"}
-    from_host("localhost:9093", {"security.protocol": "SSL", **{key: str(folder / name) for key, name in files.items()}})
+    from_host("localhost:9093", login)
 
 
 @check
 def apache_sasl(engine):
     containers = create(engine, "apache-sasl")
-    module = "org.apache.kafka.common.security.plain.PlainLoginModule"
-    containers["broker"].write(f"{SECRETS}/broker_jaas.conf", f'KafkaServer {{ {module} required user_alice="example"; }};')
+    login = write_jaas_file(containers["broker"].path(SECRETS))
     assert OPEN not in start(containers)["broker"].log()
-    login = {"sasl.mechanism": "PLAIN", "sasl.username": "alice", "sasl.password": "example"}
-    from_host("localhost:9094", {"security.protocol": "SASL_PLAINTEXT", **login})
+    from_host("localhost:9094", login)
 
 
 @check
@@ -355,8 +312,8 @@ def a_volume_that_cannot_be_written(engine):
     broker = engine.create("kafka")
     place = broker.path("/bitnami/kafka")
     subprocess.run(["mount", "-t", "tmpfs", "-o", "ro", "tmpfs", place], check=True)
-    broker.start().until_logged(READY)
-    assert broker.stop() == 0 and broker.path("/var/lib/kafka/data/meta.properties").exists()
+    refused(broker, "make the mount at /bitnami/kafka writable")
+    assert not broker.path("/var/lib/kafka/data/meta.properties").exists()
     subprocess.run(["umount", place], check=True)
 
 

@@ -103,7 +103,7 @@ class Engine:
 class Container:
     def __init__(self, engine, number, name, environment, command, ports):
         self.engine, self.name, self.command = engine, name, command
-        self.environment = {"PATH": PATH, "HOSTNAME": name, **environment}
+        self.environment = {"PATH": PATH, "HOSTNAME": name, **dict([instruction("ENV").split("=")]), **environment}
         self.network, self.address = f"c{number}", f"192.0.2.{number + 1}"
         self.root, self.log_file, self.process = engine.folder / self.network, engine.folder / f"{number}.log", None
         subprocess.run(["cp", "-a", engine.image, self.root], check=True)

@@ -14,17 +14,10 @@ trap 'rm -rf "$work"' EXIT
 "$top/deploy/kubernetes/make-secrets" --new test "$work/secure" >"$work/secrets.yaml"
 "$environment/bin/kubernetes-validate" --strict "$work/secrets.yaml" "$top"/deploy/kubernetes/*.yaml
 
-if docker compose version >/dev/null 2>&1; then
-    compose="docker compose"
-elif docker-compose version --short 2>/dev/null | grep -qv '^1\.'; then
-    compose=docker-compose
-elif command -v micromamba >/dev/null; then
-    compose=$SUITES_DIR/compose/bin/docker-compose
-    [ -x "$compose" ] || micromamba create -qy -p "$SUITES_DIR/compose" -c conda-forge docker-compose=5.5.1
-else
-    echo "skipped: the compose file needs Docker Compose 2 or later, or micromamba"
-    exit 77
-fi
-$compose -f "$top/deploy/container/compose.yaml" config --quiet
-$compose -f "$top/deploy/container/single/compose.yaml" config --quiet
+compose=$(compose_command) || exit
+# Existing volumes carry the project's name.
+for pair in compose.yaml=ottla single/compose.yaml=ottla-single; do
+    config=$($compose -f "$top/deploy/container/${pair%=*}" config)
+    grep -qx "name: ${pair#*=}" <<<"$config" || { echo "FAILED: the project of ${pair%=*} is not ${pair#*=}"; exit 1; }
+done
 echo "manifests: 3 passed, 0 failed"

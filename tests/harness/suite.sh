@@ -65,6 +65,22 @@ debian_packages() { # PACKAGE...
     } >/dev/null || { echo "cannot install the packages $*" >&2; return 1; }
 }
 
+# Prints the command of Docker Compose 2 or later, which it installs if need be. Returns 77 if that needs micromamba.
+compose_command() {
+    local installed=$SUITES_DIR/compose/bin/docker-compose
+    if docker compose version >/dev/null 2>&1; then
+        echo docker compose
+    elif docker-compose version --short 2>/dev/null | grep -qv '^1\.'; then
+        echo docker-compose
+    elif command -v micromamba >/dev/null; then
+        [ -x "$installed" ] || micromamba create -qy -p "$SUITES_DIR/compose" -c conda-forge docker-compose=5.5.1 >&2 || return 1
+        echo "$installed"
+    else
+        echo "skipped: needs Docker Compose 2 or later, or micromamba" >&2
+        return 77
+    fi
+}
+
 # Downloads a crate and prints the folder of its sources.
 crate_source() { # NAME VERSION
     local folder=$SUITES_DIR/crates/$1 manifest
