@@ -33,7 +33,7 @@ variables:
 The gate needs Linux, Rust, a C compiler and Python 3.11 with venv; the slow steps also a C++ compiler and micromamba.
 It installs the rest with apt-get, which needs root. The steps' output is kept in target/ci/logs.
 
-Some slow steps also need jars (a JDK and mvn), npm, go or a browser; --list shows which. They are skipped if a
+Some slow steps also need jars (a JDK and mvn), npm, go, a browser or docker; --list shows which. They are skipped if a
 program for that is missing, or if --without names the need. A download that fails is an error."""
 
 

@@ -60,8 +60,14 @@ def its_symbols_and_licences_fit() -> None:
     run("sh", "-c", 'docker run --rm --network none "$0" cat /out/ottla.debug >"$1"', stage, folder / "ottla.debug")
     [address] = re.findall(r"^(\w+) T main$", run("nm", folder / "ottla.debug"), re.M)
     # It follows the program's link to that file, if their checksums agree.
-    assert "<main>" in run("objdump", "--disassemble", "--dwarf=follow-links", f"--start-address=0x{address}",
-                           f"--stop-address={int(address, 16) + 1}", program)
+    assert "<main>" in run(
+        "objdump",
+        "--disassemble",
+        "--dwarf=follow-links",
+        f"--start-address=0x{address}",
+        f"--stop-address={int(address, 16) + 1}",
+        program,
+    )
 
     assert container.exec(f"cat {DOCUMENTS}/copyright") == (TOP / "LICENSE").read_text()
     licences = container.exec(f"cat {DOCUMENTS}/THIRD-PARTY-LICENSES.txt")
@@ -104,7 +110,9 @@ def it_serves() -> None:
     from_host(f"localhost:{port}")
 
 
-run_checks({
-    check.__name__: check
-    for check in (it_builds_once_whatever_the_docs_say, it_is_small_and_labelled, its_symbols_and_licences_fit, it_serves)
-})
+run_checks(
+    {
+        check.__name__: check
+        for check in (it_builds_once_whatever_the_docs_say, it_is_small_and_labelled, its_symbols_and_licences_fit, it_serves)
+    }
+)

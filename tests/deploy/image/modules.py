@@ -29,7 +29,10 @@ def python(has_kraft: bool) -> None:
 
 
 def rust() -> None:
-    manifest, target = Path(__file__).with_name("testcontainers_rust") / "Cargo.toml", f"{os.environ['SUITES_DIR']}/testcontainers"
+    manifest, target = (
+        Path(__file__).with_name("testcontainers_rust") / "Cargo.toml",
+        f"{os.environ['SUITES_DIR']}/testcontainers",
+    )
     run("cargo", "build", "--quiet", "--locked", "--manifest-path", manifest, "--target-dir", target, timeout_s=1800)
     line = [f"{target}/debug/testcontainers-rust", RUN_NAME, TAG, new_network()]
     with subprocess.Popen(line, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as program:

@@ -119,11 +119,18 @@ def health_follows_the_servers() -> None:
     assert not alone.until_logged("listens on").succeeds("ottla-health")
 
 
-run_checks({
-    check.__name__: check
-    for check in (
-        every_command_ends_on_a_signal, a_terminal_works, input_and_status_pass_through, orphans_are_reaped,
-        a_broker_below_a_shell_stops_cleanly, brokers_stop_together_with_their_coordinator,
-        a_broker_with_a_coordinator_hands_over, health_follows_the_servers,
-    )
-})
+run_checks(
+    {
+        check.__name__: check
+        for check in (
+            every_command_ends_on_a_signal,
+            a_terminal_works,
+            input_and_status_pass_through,
+            orphans_are_reaped,
+            a_broker_below_a_shell_stops_cleanly,
+            brokers_stop_together_with_their_coordinator,
+            a_broker_with_a_coordinator_hands_over,
+            health_follows_the_servers,
+        )
+    }
+)

@@ -86,7 +86,9 @@ def secrets() -> None:
         assert files and all(file.startswith(f"/etc/ottla/servers/{name}/") for file in files), files
         texts = server.exec(f"cat {' '.join(files)}")
         assert password not in texts and key not in texts
-        assert {mount["Name"] for mount in server.inspect()["Mounts"]} == {f"{project.name}_{name}{end}" for end in ("", "-files")}
+        assert {mount["Name"] for mount in server.inspect()["Mounts"]} == {
+            f"{project.name}_{name}{end}" for end in ("", "-files")
+        }
 
     certificate = "cat /etc/ottla/servers/broker-1/server.pem"
     before = project.container("broker-1").exec(certificate)

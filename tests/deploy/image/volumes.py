@@ -44,7 +44,10 @@ def only_the_log_directory_of_a_member() -> None:
 
 def another_users_directory() -> None:
     for variables, path in [
-        ("", DATA), (BITNAMI, "/bitnami/kafka"), ("", "/bitnami/kafka"), (MEMBER, "/data"),
+        ("", DATA),
+        (BITNAMI, "/bitnami/kafka"),
+        ("", "/bitnami/kafka"),
+        (MEMBER, "/data"),
         ("-e ALLOW_ANONYMOUS_LOGIN=yes", "/bitnami/zookeeper"),
     ]:
         flags = f"{variables} -v {new_folder(1001)}:{path}"

@@ -9,7 +9,9 @@ use testcontainers_modules::testcontainers::runners::SyncRunner;
 
 fn main() -> Result<(), Box<dyn Error>> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let [name, tag, network] = &arguments[..] else { return Err("expected NAME TAG NETWORK".into()) };
+    let [name, tag, network] = &arguments[..] else {
+        return Err("expected NAME TAG NETWORK".into());
+    };
     let kafka = Kafka::default().with_name(name).with_tag(tag).with_network(network).start()?;
     println!("{} {}", kafka.id(), kafka.get_host_port_ipv4(KAFKA_PORT)?);
     std::io::read_to_string(std::io::stdin())?;
