@@ -317,6 +317,20 @@ impl RunningBroker {
         tasks::spawn_blocking(move || drop(self));
     }
 
+    /// Returns whether all tasks have ended. One that waits for coordinators that are gone would do
+    /// so until its request times out, unless the client is closed.
+    async fn finish_background(&self) -> bool {
+        let fail_requests = async {
+            self.client.until_disconnected_for(RECORD_TIMEOUT).await;
+            self.client.close().await;
+            std::future::pending().await
+        };
+        tokio::select! {
+            have_ended = self.background.finish(STOP_TIMEOUT) => have_ended,
+            never = fail_requests => never,
+        }
+    }
+
     async fn stop_parts(&self) {
         self.parts.tiering.back_up_metadata().await;
         if self.parts.config.replication.controlled_shutdown_enable {
@@ -327,7 +341,7 @@ impl RunningBroker {
             warn!("connections did not close within {STOP_TIMEOUT:?}");
         }
         self.parts.tiering.finish_backup().await;
-        if !self.background.finish(STOP_TIMEOUT).await {
+        if !self.finish_background().await {
             warn!("background tasks did not stop within {STOP_TIMEOUT:?}");
         }
         let broker_epoch = self.broker_epoch.borrow().unwrap_or(BrokerEpoch::NONE);

@@ -123,7 +123,7 @@ pub fn run(serve: &Serve) -> anyhow::Result<()> {
     freed_memory::keep_returning();
     let health = HealthSocket::open(ServerKind::Broker);
     let config = serve.config()?;
-    data_dirs::check(ServerKind::Broker, &config.log_dirs, None)?;
+    data_dirs::check(ServerKind::Broker, &config.log_dirs, "--dir or log.dirs", None)?;
     logging::start(LogFormat::Text, "info")?;
     warn_if_unoptimized();
     data_dirs::log(ServerKind::Broker, &config.log_dirs);

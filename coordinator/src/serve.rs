@@ -108,7 +108,11 @@ pub fn run(serve: &Serve) -> anyhow::Result<()> {
         .context("configure the coordinator (--dir sets data.dir)")?;
     let dirs = std::slice::from_ref(&config.data_dir);
     let zookeepers_data_dir = zookeeper.as_ref().and_then(|folders| folders.snapshots.parent());
-    data_dirs::check(ServerKind::Coordinator, dirs, zookeepers_data_dir)?;
+    let setting = match zookeeper {
+        Some(_) => "dataLogDir in zoo.cfg, or without that file ZOO_DATA_LOG_DIR,",
+        None => "--dir or data.dir",
+    };
+    data_dirs::check(ServerKind::Coordinator, dirs, setting, zookeepers_data_dir)?;
     let format = settings.read("log.format", LogFormat::Text, str::parse)?;
     logging::start(format, &settings.text("log.filter", "info"))?;
     warn_if_unoptimized();

@@ -1,7 +1,8 @@
 # Three coordinators and three brokers with TLS, authentication and ACLs:
 #   docker compose up --wait
 #   docker compose run --rm cli topics create greetings
-# Clients join the network of this project, and use the files in the volume "secure". The file .env names the project.
+# Clients join the network of this project, and use the files in the volume "secure".
+name: ottla
 
 x-image: &image
   image: ${OTTLA_IMAGE:-ottla}
@@ -15,6 +16,9 @@ x-server: &server
   stop_grace_period: 3m
   healthcheck:
     test: ["CMD", "ottla-health", "--strict"]
+    retries: 3
+    # A broker may have to recover its logs.
+    start_period: 10m
 
 x-coordinator: &coordinator
   <<: *server
@@ -52,11 +56,15 @@ services:
           $$as_ottla ottla secure init --separate-secrets --dir /etc/ottla --data-dir /var/lib/ottla \
             --hosts broker-1,broker-2,broker-3 --coordinator-hosts coordinator-1,coordinator-2,coordinator-3
         for copies in /mnt/*; do
-          for file in /etc/ottla/servers/$${copies##*/}/*; do
+          cd "/etc/ottla/servers/$${copies##*/}"
+          for name in *; do
             # A running server must not see half a file.
-            cp -p "$$file" "$$copies/.new"
-            mv "$$copies/.new" "$$copies/$${file##*/}"
+            rm -rf "$$copies/.new"
+            cp -a "$$name" "$$copies/.new"
+            test ! -d "$$name" || rm -rf "$$copies/$$name"
+            mv "$$copies/.new" "$$copies/$$name"
           done
+          for copy in "$$copies"/*; do test -e "$${copy##*/}" || rm -r "$$copy"; done
         done
     volumes:
       - secure:/etc/ottla

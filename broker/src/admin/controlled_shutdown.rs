@@ -9,7 +9,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_common::coordination::client::{Client, SessionState};
 use ottla_common::types::BrokerId;
 use ottla_metadata::config::BrokerConfig;
 use ottla_metadata::image::MetadataImage;
@@ -20,7 +19,8 @@ use super::ClusterAdmin;
 use crate::controller::leaders::{Election, PartitionScan, rules_of};
 
 /// How long a stopping broker waits without a connection to a coordinator. This outlasts an election
-/// among them, and leaves most of the 10 s after which a container engine kills the broker.
+/// among them. Twice this also outlasts an attempt to connect to a silent one, and is still less
+/// than the 10 s after which a container engine kills the broker.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl ClusterAdmin {
@@ -40,9 +40,23 @@ impl ClusterAdmin {
             self.image.wait_until(timeout, is_done).await;
             Ok::<_, ottla_common::coordination::client::CoordinationClientError>(())
         };
+        let all_have_failed = async {
+            loop {
+                self.client.until_disconnected_for(RECONNECT_TIMEOUT).await;
+                if self.client.connect_errors().is_some() {
+                    break;
+                }
+            }
+        };
+        let coordinators_are_gone = async {
+            tokio::select! {
+                () = all_have_failed => {}
+                () = self.client.until_disconnected_for(2 * RECONNECT_TIMEOUT) => {}
+            }
+        };
         let moved = tokio::select! {
             moved = tokio::time::timeout(timeout, moved) => moved,
-            () = until_disconnected(&self.client) => {
+            () = coordinators_are_gone => {
                 return warn!("cannot reach the coordinators to move leaders; stopping anyway");
             }
         };
@@ -54,18 +68,6 @@ impl ClusterAdmin {
             _ => {
                 warn!("controlled shutdown timed out before all leaders had moved; stopping anyway")
             }
-        }
-    }
-}
-
-/// Completes when no coordinator has served the session for [`RECONNECT_TIMEOUT`].
-async fn until_disconnected(client: &Client) {
-    let is_connected = |state: &SessionState| matches!(state, SessionState::Connected { .. });
-    let mut session = client.session();
-    while session.wait_for(|state| !is_connected(state)).await.is_ok() {
-        let reconnected = tokio::time::timeout(RECONNECT_TIMEOUT, session.wait_for(is_connected));
-        if !matches!(reconnected.await, Ok(Ok(_))) {
-            return;
         }
     }
 }

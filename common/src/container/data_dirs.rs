@@ -41,6 +41,9 @@ pub const COORDINATOR_DIRS: [ZooKeeperDirs<'static>; 4] = [
 /// A mount at this point is for scratch files, and several containers may share it.
 const SCRATCH: &str = "/tmp";
 
+/// A read-only mount at these points may be meant for anything.
+const GENERAL_PURPOSE: [&str; 2] = ["/data", "/var/lib/ottla"];
+
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct VolumeError(String);
@@ -76,6 +79,11 @@ fn claim(mounts: &Mounts, server: ServerKind, dir: &Path) -> Claim {
         (Ok(true), _) => Claim::EarlierData,
         (_, None) => Claim::None,
         (_, Some(mount)) if mount.is_in_memory => Claim::Memory,
+        (_, Some(mount))
+            if mount.is_read_only && GENERAL_PURPOSE.map(Path::new).contains(&&*mount.point) =>
+        {
+            Claim::None
+        }
         (Err(_), Some(_)) => Claim::UnreadableVolume,
         (_, Some(mount)) if mount.is_read_only || obstacle(dir).is_some() => {
             Claim::UnwritableVolume
@@ -95,10 +103,12 @@ fn has_data(server: ServerKind, dir: &Path) -> std::io::Result<bool> {
 }
 
 /// In the image, fails if the server cannot write its data, or would leave a volume unused.
-/// `also_usual` is a further directory at which a user may expect the data.
+/// `setting` is what the user must change to move `dirs`. `also_usual` is a further directory at
+/// which a user may expect the data.
 pub fn check(
     server: ServerKind,
     dirs: &[PathBuf],
+    setting: &str,
     also_usual: Option<&Path>,
 ) -> Result<(), VolumeError> {
     if !is_inside() {
@@ -112,40 +122,46 @@ pub fn check(
         }
     };
     usual.extend(also_usual);
-    refuse_unused_volume(&Mounts::read().unwrap_or_default(), server, dirs, &usual)?;
+    let mounts = Mounts::read().unwrap_or_default();
+    if let Some(UnusedVolume { mount, usual_dir, instead }) =
+        unused_volume(&mounts, server, dirs, &usual)
+    {
+        return Err(VolumeError(format!(
+            "the {} would leave the volume at {} unused, and its data in {} would be lost with the \
+             container; set {setting} to {}, or remove that mount",
+            server.name(),
+            mount.point.display(),
+            instead.display(),
+            usual_dir.display(),
+        )));
+    }
     // A broker with several disks starts without one that has failed.
     let refusals: Option<Vec<_>> = dirs.iter().map(|dir| refuse_unwritable(dir).err()).collect();
     refusals.into_iter().flatten().next().map_or(Ok(()), Err)
 }
 
-fn refuse_unused_volume(
-    mounts: &Mounts,
+struct UnusedVolume<'a> {
+    mount: &'a Mount,
+    usual_dir: &'a Path,
+    /// The directory without a volume that would get the data.
+    instead: &'a Path,
+}
+
+fn unused_volume<'a>(
+    mounts: &'a Mounts,
     server: ServerKind,
-    dirs: &[PathBuf],
-    usual: &[&Path],
-) -> Result<(), VolumeError> {
-    let is_new = |dir: &&PathBuf| !has_data(server, dir).unwrap_or(false);
-    let exposed = dirs.iter().filter(is_new).find(|dir| mounts.holding(dir).is_none());
-    let is_unused = |mount: &Mount| {
+    dirs: &'a [PathBuf],
+    usual: &[&'a Path],
+) -> Option<UnusedVolume<'a>> {
+    let mut new = dirs.iter().filter(|dir| !has_data(server, dir).unwrap_or(false));
+    let instead = new.find(|dir| mounts.holding(dir).is_none_or(|mount| mount.is_in_memory))?;
+    usual.iter().find_map(|usual_dir| {
+        let mount = mounts.holding(usual_dir)?;
         let is_for_data =
             !mount.is_in_memory && !mount.is_read_only && mount.point != Path::new(SCRATCH);
-        is_for_data && dirs.iter().all(|dir| mounts.holding(dir) != Some(mount))
-    };
-    let mut volumes = usual.iter().filter_map(|dir| Some((dir, mounts.holding(dir)?)));
-    let unused = volumes.find(|(_, mount)| is_unused(mount));
-    let (Some(exposed), Some((better, mount))) = (exposed, unused) else { return Ok(()) };
-    let setting = match server {
-        ServerKind::Broker => "log.dirs (KAFKA_LOG_DIRS)",
-        ServerKind::Coordinator => "data.dir or dataLogDir (ZOO_DATA_LOG_DIR)",
-    };
-    Err(VolumeError(format!(
-        "the {} would leave the volume at {} unused, and its data in {} would be lost with the \
-         container; set {setting} to {}, or remove that mount",
-        server.name(),
-        mount.point.display(),
-        exposed.display(),
-        better.display(),
-    )))
+        let is_unused = dirs.iter().all(|dir| mounts.holding(dir) != Some(mount));
+        (is_for_data && is_unused).then_some(UnusedVolume { mount, usual_dir, instead })
+    })
 }
 
 /// The file or directory that keeps this user from writing to `dir`.
@@ -270,7 +286,7 @@ mod tests {
         fill(&dirs[2]);
         for server in [ServerKind::Broker, ServerKind::Coordinator] {
             assert_eq!(choose_among(&mounts, server, &dirs), 2);
-            refuse_unused_volume(&mounts, server, &dirs[2..], &[&dirs[0]]).unwrap();
+            assert!(unused_volume(&mounts, server, &dirs[2..], &[&dirs[0]]).is_none());
         }
     }
 
@@ -283,18 +299,12 @@ mod tests {
 
     #[test]
     fn a_configured_directory_is_refused_only_if_it_leaves_a_volume_unused() {
-        for (letters, is_refused) in [
-            ("-v", true),
-            ("--", false),
-            ("-t", false),
-            ("-r", false),
-            ("vv", false),
-            ("tv", false),
-        ] {
+        for (letters, is_refused) in
+            [("-v", true), ("--", false), ("-t", false), ("-r", false), ("vv", false), ("tv", true)]
+        {
             let (_root, dirs, mounts) = layout(letters);
-            let checked =
-                refuse_unused_volume(&mounts, ServerKind::Broker, &dirs[..1], &[&dirs[1]]);
-            assert_eq!(checked.is_err(), is_refused, "{letters}");
+            let checked = unused_volume(&mounts, ServerKind::Broker, &dirs[..1], &[&dirs[1]]);
+            assert_eq!(checked.is_some(), is_refused, "{letters}");
         }
     }
 }

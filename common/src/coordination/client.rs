@@ -277,6 +277,19 @@ impl Client {
         }
     }
 
+    /// Completes when no member has served the session for this long, counted from the call at the
+    /// earliest, or when the client is closed.
+    pub async fn until_disconnected_for(&self, duration: Duration) {
+        let is_connected = |state: &SessionState| matches!(state, SessionState::Connected { .. });
+        let mut state = self.session();
+        while state.wait_for(|state| !is_connected(state)).await.is_ok() {
+            let reconnected = tokio::time::timeout(duration, state.wait_for(is_connected));
+            if !matches!(reconnected.await, Ok(Ok(_))) {
+                return;
+            }
+        }
+    }
+
     pub fn addresses(&self) -> &str {
         &self.shared.addresses
     }

@@ -48,7 +48,12 @@ pub(crate) fn run(line: &[OsString]) -> anyhow::Result<()> {
     let health = HealthSocket::open(ServerKind::Broker);
     init_scripts::run()?;
     let mut servers = kafka::servers(&environment, kafka::DEFAULT_ID)?;
-    data_dirs::check(ServerKind::Broker, &servers.broker.log_dirs, None)?;
+    data_dirs::check(
+        ServerKind::Broker,
+        &servers.broker.log_dirs,
+        &servers.log_dirs_setting,
+        None,
+    )?;
     if let Some(reserved_max) = servers.generates_id_above {
         let found = broker_id::find(&servers.broker, reserved_max, &servers.zookeeper_path)?;
         let Some(id) = found else { return Ok(()) };

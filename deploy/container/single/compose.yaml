@@ -2,7 +2,8 @@
 #   docker compose up --wait
 #   ottla topics create greetings
 # The host connects to localhost:9092 and http://localhost:8081, other services of this project to ottla:19092 and
-# http://ottla:8081. The ports are published on the host's loopback address only. The file .env names the project.
+# http://ottla:8081. The ports are published on the host's loopback address only.
+name: ottla-single
 
 services:
   ottla:

@@ -62,6 +62,9 @@ def on_a_terminal(command: str, *dialogue: tuple[str, str]) -> int:
 def a_terminal_works() -> None:
     assert on_a_terminal("cluster health --wait", ("Waiting", "\x1a\x03")) == SIGINT_STATUS
     assert on_a_terminal("", ("is ready", "\x03")) == 0
+    assert (
+        on_a_terminal("bash -c '/etc/confluent/docker/run & wait'", ("is ready", "\x03"), ("broker stopped", "")) == SIGINT_STATUS
+    )
     assert on_a_terminal("bash", ("$ ", "echo $((6 * 7))\n"), ("42", "exit 7\n")) == 7
     assert on_a_terminal("sh -c 'echo asks; read answer; exit $answer'", ("asks", "5\n")) == 5
 
@@ -87,7 +90,6 @@ def a_broker_below_a_shell_stops_cleanly() -> None:
 
 def brokers_stop_together_with_their_coordinator() -> None:
     member, brokers = cluster(new_network("--internal"))
-    # The worst order.
     assert member.stop() == 0
     docker("stop", *(broker.id for broker in brokers))
     for broker in brokers:

@@ -1,4 +1,4 @@
-"""Runs the services of public Compose files, from environments.ini, with Compose. Only the host's ports differ."""
+"""Runs the Kafka and ZooKeeper services of public Compose files, with the variables and ports in environments.ini."""
 
 import functools
 import re
@@ -8,7 +8,7 @@ from pathlib import Path
 from kazoo.client import KazooClient
 from servers import ports, until
 
-from containers import IMAGE, TIMEOUT_S, Json, Project, attempt, new_folder, run_checks
+from containers import IMAGE, TIMEOUT_S, TOP, Json, Project, attempt, new_folder, run_checks
 from environments import SECRETS, Service, projects, services, write_jaas_file, write_stores
 from host_clients import from_host
 
@@ -117,6 +117,20 @@ def apache_isolated() -> None:
     file.stop(project)
 
 
+def with_an_init_container() -> None:
+    """The services of the manual, with a broker that has a health check of its own."""
+    file, listing = PublicFile("sentry"), "kafka-topics --bootstrap-server kafka:9092 --list"
+    [command] = re.findall(r"command: (kafka-topics .*)", (TOP / "docs/operate/containers.md").read_text())
+    all_services = {name: file.service(each) for name, each in file.services.items()}
+    all_services["kafka"].update(healthcheck={"test": listing}, depends_on={"zookeeper": {"condition": "service_healthy"}})
+    all_services["topics"] = {"image": IMAGE, "command": command}
+    after_topics = {"topics": {"condition": "service_completed_successfully"}}
+    all_services["application"] = {"image": IMAGE, "command": "sleep 600", "depends_on": after_topics}
+    project = Project({"services": all_services})
+    project.compose("up --wait")
+    assert project.container("application").exec(listing) == "orders\n"
+
+
 def zookeeper() -> None:
     file = PublicFile("zookeeper")
     project = file.up()
@@ -144,4 +158,4 @@ CHECKS: dict[str, Callable[[], None]] = {
     "zookeeper": zookeeper,
 }
 assert set(CHECKS) == projects()
-run_checks(CHECKS)
+run_checks({**CHECKS, "init-container": with_an_init_container})

@@ -7,6 +7,7 @@ import json
 import os
 import select
 import subprocess
+import time
 from collections.abc import Callable
 
 from servers import until
@@ -16,6 +17,8 @@ from containers import TIMEOUT_S, Container, Json, Project, attempt, docker, new
 COORDINATORS, BROKERS = ([f"{kind}-{n}" for n in "123"] for kind in ("coordinator", "broker"))
 SERVERS = COORDINATORS + BROKERS
 PARTITIONS = 6
+# Who notices whose end first differs each time.
+JOINT_STOPS = 8
 
 
 class Cluster:
@@ -71,6 +74,17 @@ class Load:
         until(lambda: not self.request("pulse")["silent"], "every partition acknowledges records", TIMEOUT_S, pause_s=0.5)
 
 
+def handover_outlasts_an_election() -> None:
+    cluster = Cluster()
+    cluster.project.compose("up --wait")
+    cluster.cli(f"topics create orders --partitions {PARTITIONS} --replication-factor 3")
+    cluster.until_healthy()
+    broker = cluster.project.container("broker-1")
+    docker("kill", cluster.project.container(cluster.leading_coordinators()[0]).id)
+    assert broker.stop() == 0
+    assert "moving leaders" in broker.log() and "cannot reach the coordinators to move" not in broker.log()
+
+
 def secrets() -> None:
     cluster = Cluster()
     project = cluster.project
@@ -93,7 +107,12 @@ def secrets() -> None:
     certificate = "cat /etc/ottla/servers/broker-1/server.pem"
     before = project.container("broker-1").exec(certificate)
     cluster.cli("secure renew --dir /etc/ottla")
+    cluster.cli("sh -c 'cd /etc/ottla/servers/broker-1 && mkdir more && touch more/file withdrawn'")
     project.compose("run --rm init")
+    cluster.cli("rm /etc/ottla/servers/broker-1/withdrawn")
+    project.compose("run --rm init")
+    listing = "ls -AR /etc/ottla/servers/broker-1"
+    assert project.container("broker-1").exec(listing) == cluster.cli(listing)
     assert before != project.container("broker-1").exec(certificate) == cluster.cli(certificate)
 
     project.compose("stop")
@@ -153,6 +172,15 @@ class Faults:
         docker("start", container.id)
         assert address(container) != old
 
+    def stop_all_at_once(self) -> None:
+        """With Docker's usual grace period."""
+        containers = [self.project.container(name) for name in SERVERS]
+        began = time.monotonic()
+        docker("stop", "--timeout", "10", *(container.id for container in containers))
+        print(f"all have stopped after {time.monotonic() - began:.1f} s", flush=True)
+        assert [container.wait() for container in containers] == [0] * len(SERVERS)
+        docker("start", *(container.id for container in containers))
+
     def recover(self, what: str) -> None:
         self.cluster.until_healthy()
         self.load.until_writing()
@@ -168,6 +196,9 @@ class Faults:
                 name = BROKERS[number % 3] if is_broker else self.cluster.leading_coordinators()[0]
                 fault(name, self.project.container(name))
                 self.recover(f"{fault.__name__} {name}")
+        for _ in range(JOINT_STOPS):
+            self.stop_all_at_once()
+            self.recover("stop and start")
         self.project.compose("restart")
         self.recover("restart")
         self.project.compose("down")
@@ -179,4 +210,4 @@ class Faults:
         assert verdict["is_good"] and verdict["read"] >= acknowledged > 0
 
 
-run_checks({"secrets": secrets, "faults": lambda: Faults().run()})
+run_checks({"secrets": secrets, "handover": handover_outlasts_an_election, "faults": lambda: Faults().run()})

@@ -80,6 +80,9 @@ def unreadable_data_is_not_passed_over() -> None:
 def read_only() -> None:
     assert f"make the mount at {DATA} writable" in refusal(f"-v {new_volume()}:{DATA}:ro")
     assert "mount a volume there" in refusal("--read-only")
+    # Such mounts may be for anything.
+    Container.start(f"-v {new_folder()}:/var/lib/ottla:ro").until_logged()
+    Container.start(f"-e ZOOKEEPER_CLIENT_PORT=2181 -v {new_folder()}:/data:ro").until_logged("listens on")
 
 
 def any_user_has_a_new_volume_or_a_tmpfs() -> None:
@@ -101,14 +104,20 @@ def earlier_data_wins_over_a_new_volume() -> None:
 
 
 def a_setting_that_misses_the_volume() -> None:
-    for flags, command, path in [
-        ("-e KAFKA_LOG_DIRS=/tmp/kraft-combined-logs", "", DATA),
-        (f"{MEMBER} -e ZOO_DATA_LOG_DIR=/datalog", "", "/data"),
-        ("", "broker --id 1 --dir /tmp/broker", "/var/lib/ottla"),
-        ("", "coordinator serve --dir /tmp/member", "/var/lib/ottla"),
-        ("", "dev", DATA),
+    # The setting, as the refusal names it, gets the wrong directory and then the advised one.
+    for setting, flags, command, path, ready in [
+        ("($KAFKA_LOG_DIRS)", "-e KAFKA_LOG_DIRS={}", "", DATA, READY),
+        ("($KAFKA_CFG_LOG_DIRS)", "--read-only --tmpfs /tmp -e KAFKA_CFG_LOG_DIRS={}", "", "/bitnami", READY),
+        ("ZOO_DATA_LOG_DIR", f"{MEMBER} -e ZOO_DATA_LOG_DIR={{}}", "", "/data", "listens on"),
+        ("--dir", "", "broker --id 1 --dir {}", "/var/lib/ottla", "data is in"),
+        ("--dir", "", "coordinator serve --dir {}", "/var/lib/ottla", "listens on"),
+        ("--dir", "", "dev --dir {}", DATA, "ready in"),
     ]:
-        assert f"would leave the volume at {path} unused" in refusal(f"{flags} -v {path}", command)
+        message = refusal(f"{flags.format('/tmp/data')} -v {path}", command.format("/tmp/data"))
+        assert f"would leave the volume at {path} unused" in message and setting in message, message
+        [advised] = re.findall(r" to (/\S+), or remove", message)
+        server = Container.start(f"{flags.format(advised)} -v {path}", command.format(advised)).until_logged(ready)
+        assert "is lost when" not in server.log()
     survives(f"-e KAFKA_LOG_DIRS={DATA}/inner -v {new_volume()}:{DATA}")
 
 

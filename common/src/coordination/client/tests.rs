@@ -84,6 +84,20 @@ async fn a_request_fails_if_the_session_has_expired() {
 }
 
 #[tokio::test]
+async fn only_a_client_without_a_member_counts_as_disconnected() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let client = Client::start(ClientConfig::new(vec![address], "test"));
+    let connection = accept::<RequestFrame>(&listener).await;
+    client.connected().await.unwrap();
+    let mut disconnected = std::pin::pin!(client.until_disconnected_for(Duration::ZERO));
+    assert!(futures_util::poll!(&mut disconnected).is_pending());
+    drop((connection, listener));
+    disconnected.await;
+    assert_eq!(client.session_id(), None);
+}
+
+#[tokio::test]
 async fn a_client_stays_with_a_member_whose_page_is_still_arriving() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();

@@ -38,7 +38,12 @@ pub fn run(
         if let Some(config) = coordinator {
             if !broker.log_dirs.iter().any(|dir| config.data_dir.starts_with(dir)) {
                 let dirs = std::slice::from_ref(&config.data_dir);
-                data_dirs::check(ServerKind::Coordinator, dirs, None)?;
+                data_dirs::check(
+                    ServerKind::Coordinator,
+                    dirs,
+                    "OTTLA_COORDINATOR_DATA_DIR",
+                    None,
+                )?;
                 data_dirs::log(ServerKind::Coordinator, dirs);
             }
             let dir = config.data_dir.display().to_string();

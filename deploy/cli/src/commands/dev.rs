@@ -82,7 +82,7 @@ pub(crate) fn run(output: Output, arguments: DevArguments) -> anyhow::Result<()>
         None if arguments.demo => demo::folder(usual),
         None => usual,
     };
-    data_dirs::check(ServerKind::Broker, std::slice::from_ref(&dir), None)?;
+    data_dirs::check(ServerKind::Broker, std::slice::from_ref(&dir), "--dir", None)?;
     let is_secure = arguments.secure || LocalSecurity::exists(&dir);
     let security = is_secure.then(|| LocalSecurity::open(&dir)).transpose()?;
     let security = security.as_ref();

@@ -48,6 +48,8 @@ async fn supervise(program: &Path, name: &OsString, arguments: &[OsString]) -> a
             child.signal(received, exit_code.is_some());
         } else if let Some(code) = child.reap() {
             exit_code = Some(code);
+            // A terminal sends Ctrl-C past this process.
+            is_stopping |= i32::from(code) == 128 + Signal::INT.as_raw();
             // A shell ends without stopping the server that it has started.
             if is_stopping {
                 child.signal(Signal::TERM, true);

@@ -29,6 +29,8 @@ pub(super) const DEFAULT_ID: &str = "1";
 
 const ID_KEYS: [&str; 2] = ["node.id", "broker.id"];
 
+const LOG_DIR_KEYS: [&str; 2] = ["log.dirs", "log.dir"];
+
 const VOTERS: &str = "controller.quorum.voters";
 
 const SEPARATE_COORDINATORS: &str = "run this image with ZOO_MY_ID=1 as a service of its own, such \
@@ -43,6 +45,8 @@ pub(super) struct Servers {
     pub generates_id_above: Option<i32>,
     /// The path at the end of `zookeeper.connect`, or `/`.
     pub zookeeper_path: String,
+    /// The key that has set the log directories, and its variable or file.
+    pub log_dirs_setting: String,
 }
 
 /// `default_id` applies if the settings have no ID.
@@ -65,6 +69,9 @@ pub(super) fn servers(environment: &Environment, default_id: &str) -> anyhow::Re
         "{VOTERS} names several controllers, so set KAFKA_NODE_ID to this one's ID"
     );
     set_default(settings, &ID_KEYS, default_id);
+    let given =
+        LOG_DIR_KEYS.iter().find_map(|key| Some(format!("{key} ({})", settings.get(key)?.place)));
+    let log_dirs_setting = given.unwrap_or_else(|| "KAFKA_LOG_DIRS".to_owned());
     add_defaults(settings, environment, is_built_in);
     if is_built_in {
         add_ensemble(&mut of_coordinator, settings)?;
@@ -87,13 +94,19 @@ pub(super) fn servers(environment: &Environment, default_id: &str) -> anyhow::Re
             format!("{} has no effect: this container runs no coordinator", setting.place)
         });
         broker.warnings.extend(unused);
-        return Ok(Servers { broker, coordinator: None, generates_id_above, zookeeper_path });
+        return Ok(Servers {
+            broker,
+            coordinator: None,
+            generates_id_above,
+            zookeeper_path,
+            log_dirs_setting,
+        });
     }
     if of_coordinator.get("data.dir").is_none() {
         set_default(&mut of_coordinator, &["data.dir"], &coordinator_dir(&broker)?);
     }
     let coordinator = Some(CoordinatorConfig::from_settings(&of_coordinator)?);
-    Ok(Servers { broker, coordinator, generates_id_above, zookeeper_path })
+    Ok(Servers { broker, coordinator, generates_id_above, zookeeper_path, log_dirs_setting })
 }
 
 /// If the settings have no ID, or Kafka's -1, removes the keys for generating one, which a broker
@@ -125,7 +138,7 @@ fn add_defaults(settings: &mut Settings, environment: &Environment, is_built_in:
         dirs.sort_by_key(|dir| !dir.starts_with("/bitnami/"));
     }
     let chosen = dirs[data_dirs::choose(ServerKind::Broker, &dirs.map(PathBuf::from))];
-    set_default(settings, &["log.dirs", "log.dir"], chosen);
+    set_default(settings, &LOG_DIR_KEYS, chosen);
     if is_built_in && !is_bitnami {
         let older = ["advertised.host.name", "advertised.port", "host.name", "port"];
         let keys = [&["advertised.listeners", "listeners"][..], &older].concat();
