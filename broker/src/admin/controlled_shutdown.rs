@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_common::coordination::client::Client;
 use ottla_common::types::BrokerId;
 use ottla_metadata::config::BrokerConfig;
 use ottla_metadata::image::MetadataImage;
@@ -18,10 +19,13 @@ use tracing::{info, warn};
 use super::ClusterAdmin;
 use crate::controller::leaders::{Election, PartitionScan, rules_of};
 
-/// How long a stopping broker waits without a connection to a coordinator. This outlasts an election
-/// among them. Twice this also outlasts an attempt to connect to a silent one, and is still less
-/// than the 10 s after which a container engine kills the broker.
+/// How long a stopping broker waits without a connection if all coordinators refuse it. This outlasts
+/// an election among them.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// From this time into the handover, it does not wait for any reconnect. This outlasts an attempt to
+/// connect to a silent coordinator, and leaves time to close the logs: Docker kills after 10 s.
+const LAST_RECONNECT: Duration = Duration::from_secs(6);
 
 impl ClusterAdmin {
     /// Announces the shutdown and waits up to `timeout` for the controller to move leaders and ISR
@@ -40,23 +44,9 @@ impl ClusterAdmin {
             self.image.wait_until(timeout, is_done).await;
             Ok::<_, ottla_common::coordination::client::CoordinationClientError>(())
         };
-        let all_have_failed = async {
-            loop {
-                self.client.until_disconnected_for(RECONNECT_TIMEOUT).await;
-                if self.client.connect_errors().is_some() {
-                    break;
-                }
-            }
-        };
-        let coordinators_are_gone = async {
-            tokio::select! {
-                () = all_have_failed => {}
-                () = self.client.until_disconnected_for(2 * RECONNECT_TIMEOUT) => {}
-            }
-        };
         let moved = tokio::select! {
             moved = tokio::time::timeout(timeout, moved) => moved,
-            () = coordinators_are_gone => {
+            () = until_coordinators_are_gone(&self.client) => {
                 return warn!("cannot reach the coordinators to move leaders; stopping anyway");
             }
         };
@@ -69,6 +59,25 @@ impl ClusterAdmin {
                 warn!("controlled shutdown timed out before all leaders had moved; stopping anyway")
             }
         }
+    }
+}
+
+async fn until_coordinators_are_gone(client: &Client) {
+    let all_have_failed = async {
+        loop {
+            client.until_disconnected_for(RECONNECT_TIMEOUT).await;
+            if client.connect_errors().is_some() || client.is_closed() {
+                break;
+            }
+        }
+    };
+    let is_too_late = async {
+        tokio::time::sleep(LAST_RECONNECT).await;
+        client.until_disconnected_for(Duration::ZERO).await;
+    };
+    tokio::select! {
+        () = all_have_failed => {}
+        () = is_too_late => {}
     }
 }
 

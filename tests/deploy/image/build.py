@@ -18,7 +18,7 @@ SIZE_MAX = 155_000_000
 CONTEXT = WORK / "context"
 DOCUMENTS = "/usr/share/doc/ottla"
 NOT_COMPILED = ["README.md", "docs/README.md", ".ci/results.tsv", "deploy/container/compose.yaml", "tests/deploy/container.py"]
-NOT_SENT = ["docs/examples/target/junk", "tests/fuzz/target/junk", "deploy/cli/secure/ca.key", "ottla-data/junk"]
+NOT_SENT = ["docs/examples/target/junk", "tests/fuzz/target/junk", "deploy/cli/ca.key", "ottla-data/junk"]
 ROUNDS = 9
 
 

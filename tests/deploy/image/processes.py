@@ -14,16 +14,20 @@ MEMBER = "-e ZOO_MY_ID=1"
 SIGINT_STATUS, SIGTERM_STATUS = 130, 143
 
 
-def cluster(network: str) -> tuple[Container, list[Container]]:
-    """A coordinator, and two brokers whose listeners are bound to their names."""
-    member = Container.start(f"--network-alias zookeeper {MEMBER}", network=network)
+def start_brokers(network: str, coordinators: str) -> list[Container]:
+    """Two, whose listeners are bound to their names, with a topic that needs both."""
     flags = "--network-alias kafka{0} -e KAFKA_BROKER_ID={0} -e KAFKA_LISTENERS=PLAINTEXT://kafka{0}:9092"
-    brokers = [Container.start(f"{flags.format(n)} -e KAFKA_ZOOKEEPER_CONNECT=zookeeper:2181", network=network) for n in "12"]
+    brokers = [Container.start(f"{flags.format(n)} -e KAFKA_ZOOKEEPER_CONNECT={coordinators}", network=network) for n in "12"]
     for broker in brokers:
         broker.until_logged()
-    member.exec("ottla topics create orders --partitions 2 --replication-factor 2 --config min.insync.replicas=2 -b kafka1:9092")
-    member.exec("ottla produce orders -b kafka1:9092", text="first\n")
-    return member, brokers
+    topic = "orders --partitions 2 --replication-factor 2 --config min.insync.replicas=2"
+    brokers[0].exec(f"ottla topics create {topic} -b kafka1:9092")
+    brokers[0].exec("ottla produce orders -b kafka1:9092", text="first\n")
+    return brokers
+
+
+def cluster(network: str) -> tuple[Container, list[Container]]:
+    return Container.start(f"--network-alias zookeeper {MEMBER}", network=network), start_brokers(network, "zookeeper:2181")
 
 
 def every_command_ends_on_a_signal() -> None:
@@ -97,6 +101,19 @@ def brokers_stop_together_with_their_coordinator() -> None:
         docker("cp", f"{broker.id}:/var/lib/kafka/data/.kafka_cleanshutdown", "-")
 
 
+def brokers_stop_while_their_coordinators_hang() -> None:
+    network = new_network("--internal")
+    servers = " ".join(f"server.{n}=zoo{n}:2888:3888;2181" for n in "123")
+    members = [
+        Container.start(f"--network-alias zoo{n} -e ZOO_MY_ID={n} -e 'ZOO_SERVERS={servers}'", network=network) for n in "123"
+    ]
+    brokers = start_brokers(network, "zoo1:2181,zoo2:2181,zoo3:2181")
+    docker("pause", *(member.id for member in members))
+    docker("stop", *(broker.id for broker in brokers))
+    docker("unpause", *(member.id for member in members))
+    assert [broker.wait() for broker in brokers] == [0, 0]
+
+
 def a_broker_with_a_coordinator_hands_over() -> None:
     _, [first, _] = cluster(new_network("--internal"))
     assert first.stop() == 0
@@ -131,6 +148,7 @@ run_checks(
             orphans_are_reaped,
             a_broker_below_a_shell_stops_cleanly,
             brokers_stop_together_with_their_coordinator,
+            brokers_stop_while_their_coordinators_hang,
             a_broker_with_a_coordinator_hands_over,
             health_follows_the_servers,
         )

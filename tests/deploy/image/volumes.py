@@ -5,7 +5,7 @@ import os
 import re
 from collections.abc import Callable
 
-from containers import READY, Container, new_folder, new_volume, run_checks
+from containers import READY, Container, new_folder, new_volume, run, run_checks
 
 DATA = "/var/lib/kafka/data"
 BITNAMI = "-e KAFKA_CFG_NODE_ID=0 -e KAFKA_CFG_LISTENERS=PLAINTEXT://localhost:9092"
@@ -121,6 +121,18 @@ def a_setting_that_misses_the_volume() -> None:
     survives(f"-e KAFKA_LOG_DIRS={DATA}/inner -v {new_volume()}:{DATA}")
 
 
+def a_first_start_on_a_full_volume() -> None:
+    folder = new_folder()
+    run("mount", "-t", "tmpfs", "-o", "size=64m", "tmpfs", folder)
+    try:
+        run("fallocate", "--length", "64MiB", folder / "filler")
+        assert "No space left" in refusal(f"{MEMBER} -v {folder}:/data")
+        (folder / "filler").unlink()
+        Container.start(f"{MEMBER} -v {folder}:/data").until_logged("listens on").remove()
+    finally:
+        run("umount", "--lazy", folder)
+
+
 def no_volume() -> None:
     for flags, ready, path in [("", READY, DATA), (MEMBER, "listens on", "/datalog/ottla")]:
         assert f"data is in {path}, which no volume holds" in Container.start(flags).until_logged(ready).log()
@@ -154,6 +166,7 @@ for check in (
     a_volume_wins_over_a_tmpfs,
     earlier_data_wins_over_a_new_volume,
     a_setting_that_misses_the_volume,
+    a_first_start_on_a_full_volume,
     no_volume,
     one_of_two_disks_has_failed,
 ):

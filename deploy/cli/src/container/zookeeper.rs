@@ -79,9 +79,9 @@ pub(super) fn run(environment: &Environment) -> anyhow::Result<()> {
         });
         eprintln!("warning: ignoring {}: {reason}", unused.join(", "));
     }
-    // As in ZooKeeper's image, the file of an earlier start wins.
+    // As in ZooKeeper's image, the file of an earlier start wins. A full disk leaves an empty one.
     let id_file = Path::new(&data_dir).join("myid");
-    if !id_file.exists() {
+    if !id_file.metadata().is_ok_and(|file| file.len() > 0) {
         data_dirs::refuse_unwritable(Path::new(&data_dir))?;
         let written =
             std::fs::create_dir_all(&data_dir).and_then(|()| std::fs::write(&id_file, id));
