@@ -19,12 +19,12 @@ use tracing::{info, warn};
 use super::ClusterAdmin;
 use crate::controller::leaders::{Election, PartitionScan, rules_of};
 
-/// How long a stopping broker waits without a connection if all coordinators refuse it. This outlasts
-/// an election among them.
+/// How long a stopping broker waits without a connection if all coordinators refuse it. This
+/// outlasts an election among them.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// From this time into the handover, it does not wait for any reconnect. This outlasts an attempt to
-/// connect to a silent coordinator, and leaves time to close the logs: Docker kills after 10 s.
+/// From this time into the handover, it does not wait for any reconnect. This outlasts an attempt
+/// to connect to a silent coordinator, and leaves time to close the logs: Docker kills after 10 s.
 const LAST_RECONNECT: Duration = Duration::from_secs(6);
 
 impl ClusterAdmin {
