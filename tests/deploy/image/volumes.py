@@ -67,6 +67,17 @@ def roots_directory() -> None:
     survives(f"-v {folder}:/bitnami")
 
 
+def as_the_charts_pods() -> None:
+    """Kubernetes gives a volume to the pod's fsGroup, and leaves root as its owner."""
+    folder = new_folder(0, 0o2770)
+    os.chown(folder, 0, 10001)
+    flags = f"--user 10001 --group-add 10001 --read-only --cap-drop ALL -v {folder}:/var/lib/ottla"
+    member = Container.start(flags, "coordinator serve --dir /var/lib/ottla/coordinator").until_logged("listens on")
+    broker = Container.start(flags, "broker --id 1 --dir /var/lib/ottla/broker", f"container:{member.id}")
+    broker.until_logged("listens on").exec("ottla produce orders", text="kept\n")
+    assert "on the volume at /var/lib/ottla" in broker.log()
+
+
 def files_of_another_user() -> None:
     flags = f"-v {new_volume()}:{DATA}"
     survives(flags)
@@ -159,6 +170,7 @@ for check in (
     only_the_log_directory_of_a_member,
     another_users_directory,
     roots_directory,
+    as_the_charts_pods,
     files_of_another_user,
     unreadable_data_is_not_passed_over,
     read_only,
