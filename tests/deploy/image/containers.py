@@ -17,6 +17,8 @@ TOP = Path(__file__).resolve().parents[3]
 IMAGE, RUN_NAME, RUN_LABEL = (os.environ[name] for name in ("OTTLA_IMAGE", "RUN_NAME", "RUN_LABEL"))
 WORK = Path(os.environ["WORK"])
 LABELS = dict([RUN_LABEL.split("=")])
+# The option of a network for ports that are published without an address.
+PUBLISHING_ADDRESS = "com.docker.network.bridge.host_binding_ipv4"
 TIMEOUT_S = 180
 READY = "Transitioning from RECOVERY to RUNNING"
 
@@ -51,10 +53,8 @@ def new_folder(owner: int = 0, mode: int = 0o755) -> Path:
 
 
 def new_network(*flags: str) -> str:
-    """A port that is published without an address gets the loopback address."""
     name = f"{RUN_NAME}-{os.urandom(3).hex()}"
-    loopback = "com.docker.network.bridge.host_binding_ipv4=127.0.0.1"
-    docker("network", "create", "--label", RUN_LABEL, "--opt", loopback, *flags, name)
+    docker("network", "create", "--label", RUN_LABEL, "--opt", f"{PUBLISHING_ADDRESS}=127.0.0.1", *flags, name)
     return name
 
 

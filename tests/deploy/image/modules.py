@@ -6,12 +6,25 @@ import subprocess
 from collections.abc import Callable
 from pathlib import Path
 
-from containers import IMAGE, LABELS, RUN_LABEL, RUN_NAME, TIMEOUT_S, Container, docker, new_network, run, run_checks
+from containers import (
+    IMAGE,
+    LABELS,
+    PUBLISHING_ADDRESS,
+    RUN_LABEL,
+    RUN_NAME,
+    TIMEOUT_S,
+    Container,
+    docker,
+    new_network,
+    run,
+    run_checks,
+)
 from host_clients import from_host
 
-# Its reaper would be pulled from a registry.
-os.environ.update(TESTCONTAINERS_RYUK_DISABLED="true", TC_HOST="127.0.0.1")
+# Its reaper would be pulled from a registry. If this machine is a container, it would ask the gateway for published ports.
+os.environ.update(TESTCONTAINERS_RYUK_DISABLED="true", TESTCONTAINERS_CONNECTION_MODE="docker_host", TC_HOST="127.0.0.1")
 from testcontainers.community.kafka import KafkaContainer
+from testcontainers.core.network import Network
 
 TAG = "8.0.0"
 
@@ -22,7 +35,8 @@ def is_on_loopback(container: Container) -> bool:
 
 
 def python(has_kraft: bool) -> None:
-    module = KafkaContainer(f"{RUN_NAME}:{TAG}", network=new_network(), labels=LABELS)
+    network = Network(docker_network_kw={"options": {PUBLISHING_ADDRESS: "127.0.0.1"}, "labels": LABELS}).create()
+    module = KafkaContainer(f"{RUN_NAME}:{TAG}", labels=LABELS).with_network(network)
     with module.with_kraft() if has_kraft else module as kafka:
         assert is_on_loopback(Container(kafka.get_wrapped_container().id))
         from_host(kafka.get_bootstrap_server())

@@ -73,7 +73,7 @@ def as_the_charts_pods() -> None:
     os.chown(folder, 0, 10001)
     flags = f"--user 10001 --group-add 10001 --read-only --cap-drop ALL -v {folder}:/var/lib/ottla"
     member = Container.start(flags, "coordinator serve --dir /var/lib/ottla/coordinator").until_logged("listens on")
-    broker = Container.start(flags, "broker --id 1 --dir /var/lib/ottla/broker", f"container:{member.id}")
+    broker = Container.start(flags, "broker --id 1 --dir /var/lib/ottla/broker --listen 127.0.0.1:9092", f"container:{member.id}")
     broker.until_logged("listens on").exec("ottla produce orders", text="kept\n")
     assert "on the volume at /var/lib/ottla" in broker.log()
 
