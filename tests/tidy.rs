@@ -3,10 +3,10 @@
 //!
 //! A violation is reported as `file:line: what is wrong`.
 
+#[path = "tidy/large_types.rs"]
+mod large_types;
 #[path = "tidy/orders.rs"]
 mod orders;
-#[path = "tidy/partition.rs"]
-mod partition;
 #[path = "tidy/three_ways.rs"]
 mod three_ways;
 
