@@ -201,7 +201,7 @@ impl Broker {
             problems,
             bucket,
         };
-        let Built { parts, limits, seen } = parts::build(foundation, &background).await?;
+        let Built { parts, limits, newest } = parts::build(foundation, &background).await?;
         logins::start(&parts, &background).await?;
 
         // Join.
@@ -226,11 +226,11 @@ impl Broker {
             coordinators: CoordinatorSurvey::default(),
         });
         let http_address = monitoring::start(&config, pages.clone(), &background).await?;
-        let registrar = joining::registrar(&parts, &client, &seen, &addresses, &protected_mode);
+        let registrar = joining::registrar(&parts, &client, &newest, &addresses, &protected_mode);
         let is_leaving = registrar.is_leaving.clone();
         background.spawn(registrar.run(registered, background.clone()));
         background.spawn(contact::watch(client.clone(), background.clone()));
-        joining::take_up_duties(&parts, &client, &seen, &broker_epoch, &background);
+        joining::take_up_duties(&parts, &client, &newest, &broker_epoch, &background);
         housekeeping::start(&parts.replicas, &config.logs, &background);
         parts.tiering.start(&background);
         joining::until_ready(&config, &coordinator, &parts.image, &broker_epoch).await?;

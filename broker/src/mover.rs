@@ -23,7 +23,7 @@ use ottla_common::shutdown::Shutdown;
 use ottla_common::tasks;
 use ottla_metadata::dynamic_config::DynamicConfig;
 use ottla_metadata::image::MetadataImage;
-use ottla_metadata::watcher::ImageHandle;
+use ottla_metadata::watcher::{ImageHandle, Newest};
 use ottla_moves::healing::{HealingInput, Timers};
 use ottla_moves::requests::{HealingCheck, PlanProgress};
 use ottla_moves::round::{self, Round};
@@ -81,17 +81,16 @@ struct Memory {
 }
 
 impl Mover {
-    /// `seen` is the newest image, which does not wait for this broker's disks.
     pub(crate) fn new(
         client: &Client,
-        seen: &ImageHandle,
+        newest: &ImageHandle<Newest>,
         dynamic: &DynamicConfig,
         admin: &Arc<ClusterAdmin>,
         peers: &Peers,
     ) -> Arc<Self> {
         let config = dynamic.started_with().clone();
         Arc::new(Self {
-            store: PlanStore { client: client.clone(), seen: seen.clone(), config },
+            store: PlanStore { client: client.clone(), newest: newest.clone(), config },
             surveyor: Surveyor::new(peers.for_purpose(Purpose::Mover), admin, dynamic),
             admin: admin.clone(),
             dynamic: dynamic.clone(),
@@ -104,7 +103,7 @@ impl Mover {
     }
 
     pub(crate) fn newest_image(&self) -> Arc<MetadataImage> {
-        self.store.seen.load()
+        self.store.newest.load()
     }
 
     pub(crate) async fn run(self: Arc<Self>, shutdown: Shutdown) {
@@ -117,7 +116,7 @@ impl Mover {
     async fn keep_moving(&self) {
         let mut failures = 0_u32;
         loop {
-            let mut changed = self.store.seen.changed();
+            let mut changed = self.store.newest.changed();
             let began = Instant::now();
             let result = self.round().await;
             failures = if result.is_ok() { 0 } else { failures.saturating_add(1) };

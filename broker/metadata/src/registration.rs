@@ -21,7 +21,7 @@ use tracing::{error, info, warn};
 use super::image::MetadataImage;
 use super::previous_registration::PreviousRegistration;
 use super::registration_lease::RegistrationSender;
-use super::watcher::ImageHandle;
+use super::watcher::{ImageHandle, Newest};
 
 /// How long to wait before checking again whether another registration is gone.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
@@ -34,7 +34,7 @@ pub struct Registrar {
     pub registration: BrokerRegistration,
     /// Handles registrations of other processes. Its client's session owns the node.
     pub previous: PreviousRegistration,
-    pub image: ImageHandle,
+    pub newest: ImageHandle<Newest>,
     /// To be set before [`announce_shutdown`]. Until then such a mark in the node is a mistake.
     pub is_leaving: Arc<AtomicBool>,
     /// The current value of [`BrokerRegistration::awaits_keys`].
@@ -93,7 +93,7 @@ impl Registrar {
             // `controller::repair` in `ottla-broker`: once registered, this broker could be elected
             // from stale state.
             let is_repaired = |image: &MetadataImage| image.rewinds >= client.rewinds();
-            if self.image.wait_until(RETRY_PAUSE, is_repaired).await.is_none() {
+            if self.newest.wait_until(RETRY_PAUSE, is_repaired).await.is_none() {
                 continue;
             }
             match client.create(&path, data.clone(), CreateMode::Ephemeral).await {
@@ -114,11 +114,11 @@ impl Registrar {
             }
             // The change stream reports the deletion; the timeout covers a stream that lags.
             let is_free = |image: &MetadataImage| !image.brokers.contains_key(broker_id);
-            if is_free(&self.image.load()) {
+            if is_free(&self.newest.load()) {
                 // The image does not show the other process, so it cannot show its end.
                 tokio::time::sleep(RETRY_PAUSE).await;
             }
-            self.image.wait_until(RETRY_PAUSE, is_free).await;
+            self.newest.wait_until(RETRY_PAUSE, is_free).await;
         }
     }
 
@@ -134,10 +134,10 @@ impl Registrar {
     async fn removed(&self, czxid: Zxid) {
         let PreviousRegistration { client, broker_id, .. } = &self.previous;
         let path = BrokerRegistration::path(*broker_id);
-        let mut changed = self.image.changed();
+        let mut changed = self.newest.changed();
         let mut awaits_keys = self.awaits_keys.clone();
         loop {
-            let image = self.image.load();
+            let image = self.newest.load();
             let shown = image.brokers.get(broker_id).map(|own| own.broker_epoch);
             if shown != Some(BrokerEpoch(czxid.0)) {
                 // Ask the coordinator to be sure: the image may be older than the node.

@@ -5,12 +5,13 @@
 //! thousands of elections, one image per write would only cost time.
 //!
 //! The controller does not wait for that, because the broker's disk may be busy for seconds with
-//! the logs of a large topic while partitions need leaders. It reads a second handle that is
-//! updated as soon as changes arrive.
+//! the logs of a large topic while partitions need leaders. It reads the [`Newest`] image,
+//! which is published as soon as changes arrive.
 //!
 //! If the tree goes back because the coordinators were restored from an older copy, the last image
 //! stays in force until the missing changes have been written back.
 
+use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,45 +30,30 @@ use tracing::{error, warn};
 
 use super::image::{Delta, MetadataImage};
 
-/// Access to the newest image.
+/// The stage of images whose roles and configs this broker's partitions have. The next one may wait
+/// for a disk.
 #[derive(Clone, Debug)]
-pub struct ImageHandle {
+pub enum Applied {}
+
+/// The stage of images as they arrive. The next one never waits for a disk.
+#[derive(Clone, Debug)]
+pub enum Newest {}
+
+/// Access to the last image that has reached a stage.
+#[derive(Clone, Debug)]
+pub struct ImageHandle<Stage = Applied> {
     image: Arc<ArcSwap<MetadataImage>>,
     /// A later image whose publication waits for a stalled disk.
     delayed: Arc<ArcSwapOption<MetadataImage>>,
     /// The zxid of the published image; -1 before the first.
     zxid: watch::Receiver<Zxid>,
     repetition: Arc<Notify>,
+    stage: PhantomData<Stage>,
 }
 
-impl ImageHandle {
+impl<Stage> ImageHandle<Stage> {
     pub fn load(&self) -> Arc<MetadataImage> {
         self.image.load_full()
-    }
-
-    /// The image in which to look up other brokers' leaderships. Unlike [`Self::load`], it does not
-    /// wait for a stalled disk, so this broker's partitions may lack its roles and configs.
-    pub fn load_for_routing(&self) -> Arc<MetadataImage> {
-        // In this order, since a delayed image is dropped only after it was published.
-        let delayed = self.delayed.load_full();
-        let published = self.load();
-        delayed.filter(|delayed| is_newer(delayed, &published)).unwrap_or(published)
-    }
-
-    pub fn set_delayed(&self, image: Arc<MetadataImage>) {
-        self.delayed.store(Some(image));
-    }
-
-    /// Frees the delayed image once the published one has caught up.
-    pub fn drop_outdated_delayed(&self) {
-        if self.delayed.load_full().is_some_and(|delayed| !is_newer(&delayed, &self.load())) {
-            self.delayed.store(None);
-        }
-    }
-
-    /// Has the newest image applied and published again, when what it waited for has happened.
-    pub fn apply_again(&self) {
-        self.repetition.notify_one();
     }
 
     /// Notifies of every image published after this call.
@@ -97,19 +83,47 @@ impl ImageHandle {
     }
 }
 
+impl ImageHandle<Applied> {
+    /// The image in which to look up other brokers' leaderships. Unlike [`Self::load`], it does not
+    /// wait for a stalled disk, so this broker's partitions may lack its roles and configs.
+    pub fn load_for_routing(&self) -> Arc<MetadataImage> {
+        // In this order, since a delayed image is dropped only after it was published.
+        let delayed = self.delayed.load_full();
+        let published = self.load();
+        delayed.filter(|delayed| is_newer(delayed, &published)).unwrap_or(published)
+    }
+
+    pub fn set_delayed(&self, image: Arc<MetadataImage>) {
+        self.delayed.store(Some(image));
+    }
+
+    /// Frees the delayed image once the published one has caught up.
+    pub fn drop_outdated_delayed(&self) {
+        if self.delayed.load_full().is_some_and(|delayed| !is_newer(&delayed, &self.load())) {
+            self.delayed.store(None);
+        }
+    }
+
+    /// Has the newest image applied and published again, when what it waited for has happened.
+    pub fn apply_again(&self) {
+        self.repetition.notify_one();
+    }
+}
+
 fn is_newer(image: &MetadataImage, other: &MetadataImage) -> bool {
     (image.rewinds, image.zxid) > (other.rewinds, other.zxid)
 }
 
 #[derive(Debug)]
-pub struct ImagePublisher {
+pub struct ImagePublisher<Stage = Applied> {
     image: Arc<ArcSwap<MetadataImage>>,
     zxid: watch::Sender<Zxid>,
     repetition: Arc<Notify>,
+    stage: PhantomData<Stage>,
 }
 
 /// Creates a handle with an empty image, which the first snapshot replaces.
-pub fn image_channel() -> (ImagePublisher, ImageHandle) {
+pub fn image_channel<Stage>() -> (ImagePublisher<Stage>, ImageHandle<Stage>) {
     let image = Arc::new(ArcSwap::from_pointee(MetadataImage::default()));
     let (sender, receiver) = watch::channel(Zxid(-1));
     let repetition = Arc::new(Notify::new());
@@ -118,11 +132,12 @@ pub fn image_channel() -> (ImagePublisher, ImageHandle) {
         delayed: Arc::default(),
         zxid: receiver,
         repetition: repetition.clone(),
+        stage: PhantomData,
     };
-    (ImagePublisher { image, zxid: sender, repetition }, handle)
+    (ImagePublisher { image, zxid: sender, repetition, stage: PhantomData }, handle)
 }
 
-impl ImagePublisher {
+impl<Stage> ImagePublisher<Stage> {
     fn has_published(&self) -> bool {
         *self.zxid.borrow() >= Zxid::default()
     }
@@ -143,10 +158,8 @@ const REMINDER_INTERVAL: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
 pub struct Publishers {
-    /// Receives images as soon as they arrive; for the controller, which decides by the tree alone.
-    pub known: ImagePublisher,
-    /// Receives images once this broker has applied them; for everything else.
-    pub applied: ImagePublisher,
+    pub newest: ImagePublisher<Newest>,
+    pub applied: ImagePublisher<Applied>,
 }
 
 /// Applies a new image to this broker before it is published. May block.
@@ -240,7 +253,7 @@ pub async fn follow(
     callbacks: TreeCallbacks,
     shutdown: Shutdown,
 ) {
-    let Publishers { known, applied } = publishers;
+    let Publishers { newest, applied } = publishers;
     let TreeCallbacks { apply, repair } = callbacks;
     let mut tree = TreeStream::open(client);
     let first = Instant::now() + REMINDER_INTERVAL;
@@ -264,10 +277,10 @@ pub async fn follow(
                     }
                     break;
                 };
-                let present = known.image.load_full();
-                match tree.image(&present, !known.has_published(), event) {
+                let present = newest.image.load_full();
+                match tree.image(&present, !newest.has_published(), event) {
                     Some((image, delta)) => {
-                        known.publish(Arc::new(image));
+                        newest.publish(Arc::new(image));
                         due.get_or_insert_default().add(delta);
                     }
                     None => tokio::select! {
@@ -287,7 +300,7 @@ pub async fn follow(
         if acting.is_terminated()
             && let Some(delta) = due.take()
         {
-            acting.set(act_on(apply.clone(), known.image.load_full(), delta).fuse());
+            acting.set(act_on(apply.clone(), newest.image.load_full(), delta).fuse());
         }
     }
     // The logs are closed next, and must not be in use then.

@@ -17,7 +17,7 @@ use ottla_metadata::config::topic::AcksAllDurability;
 use ottla_metadata::features;
 use ottla_metadata::image::MetadataImage;
 use ottla_metadata::registration::Registrar;
-use ottla_metadata::watcher::ImageHandle;
+use ottla_metadata::watcher::{ImageHandle, Newest};
 use tokio::sync::watch;
 use tracing::warn;
 
@@ -106,7 +106,7 @@ fn registered_log_dirs(parts: &Parts) -> RegisteredLogDirs {
 pub(crate) fn registrar(
     parts: &Parts,
     client: &Client,
-    image: &ImageHandle,
+    newest: &ImageHandle<Newest>,
     addresses: &BTreeMap<String, SocketAddr>,
     protected_mode: &ProtectedMode,
 ) -> Registrar {
@@ -135,7 +135,7 @@ pub(crate) fn registrar(
             ..BrokerRegistration::default()
         },
         previous,
-        image: image.clone(),
+        newest: newest.clone(),
         is_leaving: Arc::default(),
         awaits_keys: parts.logins.authenticator.awaits_keys(),
     }
@@ -146,7 +146,7 @@ pub(crate) fn registrar(
 pub(crate) fn take_up_duties(
     parts: &Arc<Parts>,
     client: &Client,
-    seen: &ImageHandle,
+    newest: &ImageHandle<Newest>,
     broker_epoch: &watch::Receiver<Option<BrokerEpoch>>,
     background: &Shutdown,
 ) {
@@ -164,14 +164,14 @@ pub(crate) fn take_up_duties(
         client: client.clone(),
         broker_id: parts.broker_id,
         broker_epoch: broker_epoch.clone(),
-        seen: seen.clone(),
+        newest: newest.clone(),
         replicas: parts.replicas.clone(),
         timeout_ms: parts.config.replication.log_dir_stall_timeout_ms,
     };
     disk_watch.start(background);
     let redirection = Redirection {
         broker_id: parts.broker_id,
-        seen: seen.clone(),
+        newest: newest.clone(),
         applied: parts.image.clone(),
         replicas: parts.replicas.clone(),
     };
@@ -180,7 +180,7 @@ pub(crate) fn take_up_duties(
         client: client.clone(),
         peers: parts.peers.for_purpose(Purpose::Pings),
         broker_epoch: broker_epoch.clone(),
-        seen: seen.clone(),
+        newest: newest.clone(),
         replicas: parts.replicas.clone(),
         applied: parts.image.clone(),
         session_timeout_ms: parts.config.coordinator.session_timeout_ms.into(),
@@ -209,19 +209,19 @@ pub(crate) fn take_up_duties(
     let clocks = ClockComparison {
         client: client.clone(),
         peers: parts.peers.for_purpose(Purpose::Pings),
-        seen: seen.clone(),
+        newest: newest.clone(),
         clock: parts.replicas.logs().clock().clone(),
     };
     background.spawn(clocks.run(background.clone()));
     let campaign = Campaign {
         client: client.clone(),
-        image: seen.clone(),
+        newest: newest.clone(),
         config: parts.config.clone(),
         metrics: parts.metrics.clone(),
     };
     background.spawn(campaign.run(background.clone()));
     background.spawn(parts.mover.clone().run(background.clone()));
-    let marking = mark_configs(client.clone(), parts.broker_id, seen.clone(), background.clone());
+    let marking = mark_configs(client.clone(), parts.broker_id, newest.clone(), background.clone());
     background.spawn(marking);
     let producer_ids = parts.producer_ids.clone();
     background.spawn(async move { producer_ids.prepare().await });

@@ -13,7 +13,9 @@ use ottla_metadata::config::broker::{BrokerConfig, ThrottleRates};
 use ottla_metadata::dynamic_config::DynamicConfig;
 use ottla_metadata::image::MetadataImage;
 use ottla_metadata::registration_lease::RegistrationLease;
-use ottla_metadata::watcher::{ImageHandle, Publishers, TreeCallbacks, follow, image_channel};
+use ottla_metadata::watcher::{
+    ImageHandle, Newest, Publishers, TreeCallbacks, follow, image_channel,
+};
 use ottla_storage::log_manager::LogManager;
 use tokio::sync::watch;
 
@@ -59,10 +61,8 @@ pub(crate) struct Foundation<'a> {
 pub(crate) struct Built {
     pub parts: Arc<Parts>,
     pub limits: ListenerLimits,
-    /// The newest state of the tree, whether or not this broker has applied it.
-    /// For tasks that must not wait for the disks, such as the controller. `parts.image` shows a
-    /// change only after the replicas have applied it.
-    pub seen: ImageHandle,
+    /// For tasks that must not wait for the disks, such as the controller.
+    pub newest: ImageHandle<Newest>,
 }
 
 pub(crate) async fn build(
@@ -72,9 +72,9 @@ pub(crate) async fn build(
     let Foundation { config, client, endpoints, logs, dialler, lease, problems, bucket } =
         foundation;
     let dynamic = DynamicConfig::new(config.clone());
-    // Two pairs of publisher and reader; `Built::seen` explains the difference.
-    let ((at_once, seen), (applied, image)) = (image_channel(), image_channel());
-    let throttles = throttles(&dynamic, &image, &seen);
+    let (newest_publisher, newest) = image_channel();
+    let (applied_publisher, image) = image_channel();
+    let throttles = throttles(&dynamic, &image, &newest);
     let peers = Peers::new(dialler, image.clone());
     let fetching = fetching(config, &peers, lease.broker_epoch(), throttles.clone());
     let fetchers = usize::try_from(config.replication.num_replica_fetchers).unwrap_or(1);
@@ -104,7 +104,7 @@ pub(crate) async fn build(
     let tree_repair = TreeRepair::new(client.clone(), config.broker_id, problems.clone());
     let pending_repair = tree_repair.pending.clone();
     let callbacks = TreeCallbacks { apply, repair: tree_repair.into_callback() };
-    let publishers = Publishers { known: at_once, applied };
+    let publishers = Publishers { newest: newest_publisher, applied: applied_publisher };
     background.spawn(follow(client.clone(), publishers, callbacks, background.clone()));
     until_first_image(config, &CoordinatorWait { client, shutdown: background }, &image).await?;
     let groups = groups::start(&dynamic, image.clone(), replicas.clone(), background);
@@ -145,7 +145,7 @@ pub(crate) async fn build(
     let mirrors = Mirrors::start(local, peers.for_purpose(Purpose::Mirrors), background);
     let services = Services {
         endpoints,
-        mover: Mover::new(client, &seen, &dynamic, &admin, &peers),
+        mover: Mover::new(client, &newest, &dynamic, &admin, &peers),
         admin,
         producer_ids: Arc::new(ProducerIds::new(client.clone(), config.broker_id, image.clone())),
         groups,
@@ -166,7 +166,7 @@ pub(crate) async fn build(
     };
     let parts = Arc::new(Parts::new(dynamic, image, replicas, services));
     start_tasks(&parts, background);
-    Ok(Built { parts, limits, seen })
+    Ok(Built { parts, limits, newest })
 }
 
 /// The tasks that need the assembled parts.
@@ -249,19 +249,23 @@ pub(super) fn fetch_rules(config: &BrokerConfig) -> FetchRules {
     }
 }
 
-fn throttles(dynamic: &DynamicConfig, image: &ImageHandle, seen: &ImageHandle) -> Arc<Throttles> {
+fn throttles(
+    dynamic: &DynamicConfig,
+    image: &ImageHandle,
+    newest: &ImageHandle<Newest>,
+) -> Arc<Throttles> {
     let rate = |pick: fn(ThrottleRates) -> u64| rate_source(dynamic, image, pick);
-    let (configured, seen) = (rate(|rates| rates.planned_rate), seen.clone());
+    let (configured, newest) = (rate(|rates| rates.planned_rate), newest.clone());
     // A new replica begins to fetch before the image with its plan is published.
     let planned: RateSource = Arc::new(move || {
         let of_plans =
-            seen.load().move_plans.as_ref().and_then(|held| held.value.bytes_per_second());
+            newest.load().move_plans.as_ref().and_then(|held| held.value.bytes_per_second());
         of_plans.unwrap_or_else(|| configured())
     });
     Throttles::new(rate(|rates| rates.leader_rate), rate(|rates| rates.follower_rate), &planned)
 }
 
-/// Reads one of the rates from the newest image whenever it is called.
+/// Reads one of the rates from the latest image whenever it is called.
 fn rate_source(
     dynamic: &DynamicConfig,
     image: &ImageHandle,

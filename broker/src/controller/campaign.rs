@@ -16,7 +16,7 @@ use ottla_common::shutdown::Shutdown;
 use ottla_common::types::{BrokerId, Zxid};
 use ottla_metadata::config::BrokerConfig;
 use ottla_metadata::image::MetadataImage;
-use ottla_metadata::watcher::ImageHandle;
+use ottla_metadata::watcher::{ImageHandle, Newest};
 use tokio::time::{Instant, MissedTickBehavior};
 use tracing::{debug, info, warn};
 
@@ -34,7 +34,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 #[derive(Debug)]
 pub struct Campaign {
     pub client: Client,
-    pub image: ImageHandle,
+    pub newest: ImageHandle<Newest>,
     pub config: Arc<BrokerConfig>,
     pub metrics: Arc<Metrics>,
 }
@@ -86,7 +86,7 @@ struct ControllerState {
 impl Campaign {
     /// Runs until shutdown.
     pub async fn run(self, shutdown: Shutdown) {
-        let mut changed = self.image.changed();
+        let mut changed = self.newest.changed();
         let mut controller: Option<ControllerState> = None;
         let session_timeout = self.config.coordinator.session_timeout_ms;
         let mut returning =
@@ -99,7 +99,7 @@ impl Campaign {
         let is_balancing = self.config.replication.auto_leader_rebalance_enable;
         let mut is_balance_due = false;
         loop {
-            let image = self.image.load();
+            let image = self.newest.load();
             // `rewinds` counts how often the tree was found restored from an older copy. An image
             // with a lower count than the client's shows the lost history: wait for the repair.
             // After it, wait for the other brokers, which may know newer ISRs.
@@ -188,7 +188,7 @@ impl Campaign {
         self.report(&elections, &controller.retry);
         controller.retry.extend(controller.recoveries.waiting());
         controller.previous = Some(image);
-        self.image.reached(written.zxid, RETRY_PAUSE).await;
+        self.newest.reached(written.zxid, RETRY_PAUSE).await;
         Ok(())
     }
 

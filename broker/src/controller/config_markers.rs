@@ -13,7 +13,7 @@ use ottla_common::coordination::protocol::Op;
 use ottla_common::shutdown::Shutdown;
 use ottla_common::types::BrokerId;
 use ottla_metadata::image::MetadataImage;
-use ottla_metadata::watcher::ImageHandle;
+use ottla_metadata::watcher::{ImageHandle, Newest};
 use tracing::debug;
 
 use super::writes::{create_node, newest_zxid, topic_check};
@@ -27,18 +27,18 @@ const IMAGE_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) async fn mark_configs(
     client: Client,
     broker_id: BrokerId,
-    images: ImageHandle,
+    newest: ImageHandle<Newest>,
     shutdown: Shutdown,
 ) {
-    let mut changed = images.changed();
+    let mut changed = newest.changed();
     let marking = async {
         loop {
-            let image = images.load();
+            let image = newest.load();
             if image.log_reports.reporters.first() == Some(&broker_id) {
                 let unmarked: Vec<_> = image.flaws.unmarked_configs().cloned().collect();
-                let (client, images, image) = (&client, &images, &*image);
+                let (client, newest, image) = (&client, &newest, &*image);
                 let write = |(kind, name): (ConfigKind, String)| async move {
-                    if let Err(error) = mark(client, images, image, kind, &name).await {
+                    if let Err(error) = mark(client, newest, image, kind, &name).await {
                         debug!(name, %error, "cannot create the marker of configs yet");
                     }
                 };
@@ -57,7 +57,7 @@ pub(crate) async fn mark_configs(
 
 async fn mark(
     client: &Client,
-    images: &ImageHandle,
+    newest: &ImageHandle<Newest>,
     image: &MetadataImage,
     kind: ConfigKind,
     name: &str,
@@ -72,6 +72,6 @@ async fn mark(
     }
     ops.push(create_node(ConfigOverrides::marker_path(kind, name), Vec::new()));
     let results = client.multi(ops).await?;
-    images.reached(newest_zxid(&results), IMAGE_TIMEOUT).await;
+    newest.reached(newest_zxid(&results), IMAGE_TIMEOUT).await;
     Ok(())
 }

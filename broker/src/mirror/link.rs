@@ -195,7 +195,7 @@ impl Link {
         self.stopping.stop();
     }
 
-    /// The link in the newest image.
+    /// The link in the latest image.
     pub(super) fn value(&self) -> Option<Arc<MirrorLink>> {
         self.local.image.load().mirrors.link(&self.name).cloned()
     }

@@ -15,7 +15,7 @@ use ottla_common::types::BrokerId;
 use ottla_metadata::config::BrokerConfig;
 use ottla_metadata::config::cordon::CORDON_KEY;
 use ottla_metadata::image::{MetadataImage, Overrides};
-use ottla_metadata::watcher::ImageHandle;
+use ottla_metadata::watcher::{ImageHandle, Newest};
 use ottla_protocol::ErrorCode;
 
 use crate::admin::AdminError;
@@ -68,14 +68,14 @@ pub(super) fn cordon_op(
 
 pub(super) struct PlanStore {
     pub client: Client,
-    pub seen: ImageHandle,
+    pub newest: ImageHandle<Newest>,
     pub config: Arc<BrokerConfig>,
 }
 
 impl PlanStore {
     /// Fails on other brokers, and while a restored tree awaits its repair.
     pub(super) fn image_as_controller(&self) -> Result<Arc<MetadataImage>, AdminError> {
-        let image = self.seen.load();
+        let image = self.newest.load();
         if image.controller != Some(self.config.broker_id) || image.rewinds < self.client.rewinds()
         {
             let text = format!("Broker {} is not the controller.", self.config.broker_id);
@@ -112,7 +112,7 @@ impl PlanStore {
         guarded.extend(ops);
         match self.client.multi(guarded).await {
             Ok(results) => {
-                self.seen.reached(newest_zxid(&results), IMAGE_TIMEOUT).await;
+                self.newest.reached(newest_zxid(&results), IMAGE_TIMEOUT).await;
                 Ok(())
             }
             Err(error) if is_lost_race(&error) => Err(outdated()),

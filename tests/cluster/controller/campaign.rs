@@ -20,7 +20,7 @@ use ottla_coordinator::server::{Config, Server};
 use ottla_metadata::config::BrokerConfig;
 use ottla_metadata::image::{BrokerImage, Delta, MetadataImage};
 use ottla_metadata::watcher::{
-    ApplyImage, ImagePublisher, Publishers, TreeCallbacks, follow, image_channel,
+    ApplyImage, ImagePublisher, Newest, Publishers, TreeCallbacks, follow, image_channel,
 };
 use tempfile::TempDir;
 
@@ -31,7 +31,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A coordinator member and a campaign that sees the images that the test publishes.
 struct Fixture {
-    publisher: ImagePublisher,
+    publisher: ImagePublisher<Newest>,
     client: Client,
     address: String,
     shutdown: Shutdown,
@@ -49,12 +49,12 @@ impl Fixture {
         for path in PARENT_PATHS {
             client.ensure(path).await.unwrap();
         }
-        let (publisher, image) = image_channel();
+        let (publisher, newest) = image_channel();
         let config =
             BrokerConfig::from_properties([("node.id", "1"), ("log.dirs", "unused")]).unwrap();
         let campaign = Campaign {
             client: client.clone(),
-            image,
+            newest,
             config: Arc::new(config),
             metrics: Arc::default(),
         };
@@ -144,22 +144,21 @@ async fn a_campaign_is_retried_although_the_tree_does_not_change() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_controller_sees_the_cluster_while_its_broker_is_busy_with_the_disk() {
     let fixture = Fixture::start().await;
-    let ((known, seen), (applied, image)) = (image_channel(), image_channel());
+    let ((publisher, newest), (applied, image)) = (image_channel(), image_channel());
     let (disk, busy) = std::sync::mpsc::channel::<()>();
     let busy = std::sync::Mutex::new(busy);
     let apply = Arc::new(move |_: &MetadataImage, _: &Delta| {
         // Blocks until the test drops the sender.
         let _ = busy.lock().unwrap().recv();
     });
-    // `known` gets each image at once, for the controller; `applied` only after `apply` returned.
-    let (client, publishers) = (fixture.client.clone(), Publishers { known, applied });
+    let (client, publishers) = (fixture.client.clone(), Publishers { newest: publisher, applied });
     fixture.shutdown.spawn(follow(client, publishers, only(apply), fixture.shutdown.clone()));
     let has = |id| move |image: &MetadataImage| image.brokers.contains_key(&BrokerId(id));
     for id in [1, 2] {
         let (path, data) =
             (BrokerRegistration::path(BrokerId(id)), BrokerRegistration::default().encode());
         fixture.client.create(&path, data, CreateMode::Ephemeral).await.unwrap();
-        assert!(seen.wait_until(TIMEOUT, has(id)).await.is_some(), "{id}");
+        assert!(newest.wait_until(TIMEOUT, has(id)).await.is_some(), "{id}");
     }
     assert!(image.load().brokers.is_empty(), "no image has been applied yet");
     drop(disk);
@@ -226,22 +225,23 @@ async fn ten_thousand_partitions_get_new_leaders_in_a_few_transactions() {
         client.create(&path, data, CreateMode::Ephemeral).await.unwrap();
     }
     write_topics(&one).await;
-    let ((known, image), (applied, _)) = (image_channel(), image_channel());
-    let (publishers, callbacks) = (Publishers { known, applied }, only(Arc::new(|_, _| ())));
+    let ((publisher, newest), (applied, _)) = (image_channel(), image_channel());
+    let (publishers, callbacks) =
+        (Publishers { newest: publisher, applied }, only(Arc::new(|_, _| ())));
     shutdown.spawn(follow(one.clone(), publishers, callbacks, shutdown.clone()));
     let needed = [("node.id", "1"), ("log.dirs", "unused")];
     let config = Arc::new(BrokerConfig::from_properties(needed).unwrap());
     let campaign =
-        Campaign { client: one.clone(), image: image.clone(), config, metrics: Arc::default() };
+        Campaign { client: one.clone(), newest: newest.clone(), config, metrics: Arc::default() };
     shutdown.spawn(campaign.run(shutdown.clone()));
     let ready = |image: &MetadataImage| {
         image.controller == Some(BROKER) && are_all_led_by(image, BrokerId(2))
     };
-    assert!(image.wait_until(TIMEOUT, ready).await.is_some());
+    assert!(newest.wait_until(TIMEOUT, ready).await.is_some());
     let began = std::time::Instant::now();
     two.close().await;
-    let gone = image.wait_until(TIMEOUT, |image| image.brokers.len() == 1).await.unwrap();
-    let done = image.wait_until(TIMEOUT, |image| are_all_led_by(image, BROKER)).await.unwrap();
+    let gone = newest.wait_until(TIMEOUT, |image| image.brokers.len() == 1).await.unwrap();
+    let done = newest.wait_until(TIMEOUT, |image| are_all_led_by(image, BROKER)).await.unwrap();
     println!("10,000 partitions: {} ms", began.elapsed().as_millis());
     // Each transaction takes one zxid.
     assert!(done.zxid.0 - gone.zxid.0 <= 12, "{} to {}", gone.zxid, done.zxid);

@@ -53,8 +53,8 @@ impl Fixture {
             let data = BrokerRegistration::default().encode();
             client.create(&path, data, CreateMode::Ephemeral).await.unwrap();
         }
-        let ((known, _), (applied, image)) = (image_channel(), image_channel());
-        let publishers = Publishers { known, applied };
+        let ((newest, _), (applied, image)) = (image_channel(), image_channel());
+        let publishers = Publishers { newest, applied };
         let callbacks = TreeCallbacks {
             apply: Arc::new(|_, _| ()),
             repair: Arc::new(|_| unreachable!("the tree went back")),

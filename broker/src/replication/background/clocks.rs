@@ -9,7 +9,7 @@ use ottla_common::clock::wall_time_ms;
 use ottla_common::coordination::client::Client;
 use ottla_common::shutdown::Shutdown;
 use ottla_metadata::limits::CLOCK_COMPARISON_INTERVAL;
-use ottla_metadata::watcher::ImageHandle;
+use ottla_metadata::watcher::{ImageHandle, Newest};
 use ottla_storage::trusted_clock::TrustedClock;
 use tokio::time::{Instant, MissedTickBehavior};
 use tracing::debug;
@@ -27,7 +27,7 @@ const COMPARISON_MAX: Duration = Duration::from_secs(60);
 pub(crate) struct ClockComparison {
     pub client: Client,
     pub peers: Peers,
-    pub seen: ImageHandle,
+    pub newest: ImageHandle<Newest>,
     pub clock: Arc<TrustedClock>,
 }
 
@@ -56,7 +56,7 @@ impl ClockComparison {
 
     async fn ask_brokers(&self) -> Vec<i64> {
         let own_id = self.peers.own_id();
-        let mut others: Vec<_> = self.seen.load().brokers.keys().copied().collect();
+        let mut others: Vec<_> = self.newest.load().brokers.keys().copied().collect();
         others.retain(|id| *id != own_id);
         others.sort_by_key(|id| (*id < own_id, *id));
         others.truncate(ASKED_BROKERS_MAX);

@@ -14,7 +14,7 @@ use ottla_common::shutdown::Shutdown;
 use ottla_common::tasks;
 use ottla_common::types::{BrokerEpoch, BrokerId, TopicId};
 use ottla_metadata::image::MetadataImage;
-use ottla_metadata::watcher::ImageHandle;
+use ottla_metadata::watcher::{ImageHandle, Newest};
 use ottla_storage::dir::log_dirs::LogDir;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -30,8 +30,7 @@ pub(crate) struct DiskWatch {
     pub client: Client,
     pub broker_id: BrokerId,
     pub broker_epoch: watch::Receiver<Option<BrokerEpoch>>,
-    /// The newest image, which does not wait for this broker's disks.
-    pub seen: ImageHandle,
+    pub newest: ImageHandle<Newest>,
     pub replicas: Arc<ReplicaManager>,
     /// `log.dir.stall.timeout.ms`.
     pub timeout_ms: u64,
@@ -41,7 +40,7 @@ impl DiskWatch {
     pub(crate) fn start(self, background: &Shutdown) {
         let watchdog = Watchdog {
             broker_id: self.broker_id,
-            seen: self.seen.clone(),
+            newest: self.newest.clone(),
             replicas: Arc::downgrade(&self.replicas),
             timeout_ms: self.timeout_ms,
             runtime: Handle::current(),
@@ -77,14 +76,14 @@ impl DiskWatch {
     /// Brings the report in the tree up to date.
     async fn report(&self) -> Result<(), CoordinationClientError> {
         let Some(broker_epoch) = *self.broker_epoch.borrow() else { return Ok(()) };
-        let image = self.seen.load();
+        let image = self.newest.load();
         let disks = self.troubled_disks(&image);
         let wanted = (!disks.is_empty()).then(|| DiskReport::new(broker_epoch, disks));
         if wanted.as_ref() == image.log_reports.disks.get(&self.broker_id).map(|held| &**held) {
             return Ok(());
         }
         let path = DiskReport::path(self.broker_id);
-        publish(&self.client, &self.seen, &path, wanted.map(|report| report.encode())).await
+        publish(&self.client, &self.newest, &path, wanted.map(|report| report.encode())).await
     }
 
     fn troubled_disks(&self, image: &MetadataImage) -> Vec<TroubledDisk> {
@@ -123,7 +122,7 @@ impl DiskWatch {
 
 struct Watchdog {
     broker_id: BrokerId,
-    seen: ImageHandle,
+    newest: ImageHandle<Newest>,
     replicas: Weak<ReplicaManager>,
     timeout_ms: u64,
     runtime: Handle,
@@ -146,7 +145,7 @@ impl Watchdog {
     }
 
     fn look(&self, replicas: &ReplicaManager, elapsed_ms: u64) {
-        let image = self.seen.load();
+        let image = self.newest.load();
         let is_probe_asked = image.log_reports.disks.keys().any(|id| *id != self.broker_id);
         let dirs = replicas.logs().dirs();
         dirs.iter().for_each(|dir| dir.examine(elapsed_ms, self.timeout_ms, is_probe_asked));

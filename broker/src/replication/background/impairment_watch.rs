@@ -13,7 +13,7 @@ use ottla_common::coordination::client::{Client, CoordinationClientError};
 use ottla_common::shutdown::Shutdown;
 use ottla_common::types::{BrokerEpoch, BrokerId, TopicId, TopicPartition};
 use ottla_metadata::limits::CLOCK_COMPARISON_INTERVAL;
-use ottla_metadata::watcher::ImageHandle;
+use ottla_metadata::watcher::{ImageHandle, Newest};
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 use tracing::{debug, info, warn};
@@ -82,8 +82,7 @@ pub(crate) struct ImpairmentWatch {
     pub client: Client,
     pub peers: Peers,
     pub broker_epoch: watch::Receiver<Option<BrokerEpoch>>,
-    /// The newest image, which does not wait for this broker's disks.
-    pub seen: ImageHandle,
+    pub newest: ImageHandle<Newest>,
     /// The one from which `peers` takes its addresses.
     pub applied: ImageHandle,
     pub replicas: Arc<ReplicaManager>,
@@ -134,11 +133,11 @@ impl ImpairmentWatch {
     fn look(&self, watched: &mut Watched) {
         let before = self.found.load_full();
         let answered = self.peers.take_answered();
-        let [seen, applied] = [&self.seen, &self.applied].map(ImageHandle::load);
+        let (newest, applied) = (self.newest.load(), self.applied.load());
         // A disk that hangs keeps a new registration from being applied. That is no broken link.
-        let is_unapplied = |id| seen.brokers.get(&id) != applied.brokers.get(&id);
+        let is_unapplied = |id| newest.brokers.get(&id) != applied.brokers.get(&id);
         let is_fine = |id| answered.contains(&id) || is_unapplied(id);
-        watched.links.observe(&seen, is_fine, LOOK_INTERVAL_MS);
+        watched.links.observe(&newest, is_fine, LOOK_INTERVAL_MS);
         let links = watched.links.troubled();
         let failed = links.iter().filter(|link| link.condition == Condition::Failed);
         let error_of = |id| watched.ping_errors.get(&id).cloned().unwrap_or_default();
@@ -190,12 +189,12 @@ impl ImpairmentWatch {
         let Some(broker_epoch) = *self.broker_epoch.borrow() else { return Ok(()) };
         let own_id = self.peers.own_id();
         let wanted = Some(self.found.load().report(broker_epoch)).filter(|all| !all.is_empty());
-        let held = self.seen.load().log_reports.impairments.get(&own_id).cloned();
+        let held = self.newest.load().log_reports.impairments.get(&own_id).cloned();
         if wanted.as_ref() == held.as_deref() {
             return Ok(());
         }
         let encoded = wanted.map(|report| report.encode());
-        publish(&self.client, &self.seen, &ImpairmentReport::path(own_id), encoded).await
+        publish(&self.client, &self.newest, &ImpairmentReport::path(own_id), encoded).await
     }
 }
 

@@ -88,7 +88,7 @@ impl LogAudit {
         }
     }
 
-    /// Handles the newest image. The first round must complete before the broker registers.
+    /// Handles the latest image. The first round must complete before the broker registers.
     pub(crate) async fn round(&mut self) -> Result<(), CoordinationClientError> {
         let (image, seen) = (self.inputs.image.load(), self.seen.clone());
         let mut due = Vec::new();

@@ -11,7 +11,7 @@ use ottla_common::shutdown::Shutdown;
 use ottla_common::types::BrokerId;
 use ottla_common::{panics, tasks};
 use ottla_metadata::image::MetadataImage;
-use ottla_metadata::watcher::ImageHandle;
+use ottla_metadata::watcher::{ImageHandle, Newest};
 
 use crate::replication::replica_manager::ReplicaManager;
 use crate::replication::rules::leadership::succession::Successor;
@@ -20,8 +20,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 pub(crate) struct Redirection {
     pub broker_id: BrokerId,
-    /// The newest image, which does not wait for this broker's disks.
-    pub seen: ImageHandle,
+    pub newest: ImageHandle<Newest>,
     pub applied: ImageHandle,
     pub replicas: Arc<ReplicaManager>,
 }
@@ -38,7 +37,7 @@ impl Redirection {
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
             if self.is_blocked() {
-                let image = self.seen.load();
+                let image = self.newest.load();
                 self.applied.set_delayed(image.clone());
                 let (replicas, broker_id) = (self.replicas.clone(), self.broker_id);
                 let ending = move || end_lost_leaderships(&replicas, &image, broker_id);

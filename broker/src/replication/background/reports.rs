@@ -5,7 +5,7 @@ use std::time::Duration;
 use ottla_common::cluster_tree::LogReport;
 use ottla_common::coordination::client::{Client, CoordinationClientError};
 use ottla_common::coordination::protocol::{CoordinationError, CreateMode};
-use ottla_metadata::watcher::ImageHandle;
+use ottla_metadata::watcher::{ImageHandle, Newest};
 
 /// Keeps a report below the size limit of a znode.
 pub(super) const LISTED_PARTITIONS_MAX: usize = 20_000;
@@ -16,7 +16,7 @@ const IMAGE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Writes a report, or with `None` withdraws it.
 pub(super) async fn publish(
     client: &Client,
-    seen: &ImageHandle,
+    newest: &ImageHandle<Newest>,
     path: &str,
     report: Option<Vec<u8>>,
 ) -> Result<(), CoordinationClientError> {
@@ -28,6 +28,6 @@ pub(super) async fn publish(
         }
         written => written?,
     };
-    seen.reached(stat.mzxid, IMAGE_TIMEOUT).await;
+    newest.reached(stat.mzxid, IMAGE_TIMEOUT).await;
     Ok(())
 }
