@@ -1,7 +1,7 @@
 //! Replication: the partitions that this broker leads or follows, their ISRs and high watermarks.
 //!
-//! - [`replica_manager`] applies changes of the metadata image to the [`partition`]s, which follow
-//!   the [`rules`], append to and read from a [`unified_log`], and notify their `watchers`.
+//! - [`replica_manager`] holds the [`partition`]s, and applies the metadata image to them. They
+//!   follow the [`rules`], append to and read from a [`unified_log`], and notify their `watchers`.
 //! - A [`follower`] fetches from its leader. There, a [`follower_session`] holds the fetch state of
 //!   its connection, and [`catch_up`] paces its backlog. [`fetch_fields`] are Ottla's additions to
 //!   Kafka's Fetch.

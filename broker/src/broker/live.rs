@@ -1,6 +1,6 @@
 //! Applies changes of dynamic broker configs (KIP-226) to the running broker: connection limits,
 //! the log cleaner, fetchers, cordons, the expiry of producer IDs and client quotas.
-//! [`ReplicaManager::apply`] handles topic configs.
+//! The replicas' `ImageApplier` handles topic configs.
 //!
 //! Changes are applied before the metadata image that contains them is published to handlers. So
 //! once this broker has answered an AlterConfigs request, the new config is in effect.

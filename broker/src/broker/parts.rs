@@ -14,9 +14,10 @@ use ottla_metadata::dynamic_config::DynamicConfig;
 use ottla_metadata::image::MetadataImage;
 use ottla_metadata::registration_lease::RegistrationLease;
 use ottla_metadata::watcher::{
-    ImageHandle, Newest, Publishers, TreeCallbacks, follow, image_channel,
+    ApplyImage, ImageHandle, Newest, Publishers, TreeCallbacks, follow, image_channel,
 };
 use ottla_storage::log_manager::LogManager;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::live::{ListenerLimits, LiveConfig};
@@ -34,6 +35,7 @@ use crate::quotas::Quotas;
 use crate::replication::follower::fetcher::{FetchRules, Fetching};
 use crate::replication::follower::fetcher_pool::FetcherPool;
 use crate::replication::log_dir_moves::RateSource;
+use crate::replication::replica_manager::applier::ImageApplier;
 use crate::replication::replica_manager::{ReplicaManager, ReplicaManagerParts};
 use crate::replication::rules::pipeline::DEPTH_MAX;
 use crate::replication::throttle::Throttles;
@@ -78,13 +80,10 @@ pub(crate) async fn build(
     let peers = Peers::new(dialler, image.clone());
     let fetching = fetching(config, &peers, lease.broker_epoch(), throttles.clone());
     let fetchers = usize::try_from(config.replication.num_replica_fetchers).unwrap_or(1);
-    let of_topics = dynamic.clone();
     let replicas = ReplicaManager::new(ReplicaManagerParts {
         broker_id: config.broker_id,
         logs,
         image: image.clone(),
-        topic_config: Arc::new(move |image, topic| of_topics.topic(image, topic)),
-        lease: Arc::new(move |broker_epoch| lease.is_valid(broker_epoch)),
         fetchers: Some(FetcherPool::new(fetching, fetchers, background.clone())),
         move_rate: rate_source(&dynamic, &image, |rates| rates.move_rate),
         throttles,
@@ -93,13 +92,8 @@ pub(crate) async fn build(
     let quotas = Arc::new(Quotas::new(&config.quotas));
     let live =
         LiveConfig::new(dynamic.clone(), replicas.clone(), quotas.clone(), background.clone());
-    let (limits, held) = (live.listeners(), replicas.clone());
-    // Runs for each image before handlers see it. `live` applies dynamic broker configs and quotas.
-    // `held`, the replica manager, creates and deletes logs and makes replicas lead or follow.
-    let apply = Arc::new(move |image: &_, delta: &_| {
-        live.apply(image, delta);
-        held.apply(image, delta);
-    });
+    let limits = live.listeners();
+    let apply = image_callback(live, &replicas, &dynamic, lease);
     // Writes back what the tree lacks if the coordinator is restored from an older copy.
     let tree_repair = TreeRepair::new(client.clone(), config.broker_id, problems.clone());
     let pending_repair = tree_repair.pending.clone();
@@ -167,6 +161,27 @@ pub(crate) async fn build(
     let parts = Arc::new(Parts::new(dynamic, image, replicas, services));
     start_tasks(&parts, background);
     Ok(Built { parts, limits, newest })
+}
+
+/// Runs for each image before handlers see it. `live` applies dynamic broker configs and quotas.
+/// The applier creates and deletes logs, and makes replicas lead or follow.
+fn image_callback(
+    live: LiveConfig,
+    replicas: &Arc<ReplicaManager>,
+    dynamic: &DynamicConfig,
+    lease: RegistrationLease,
+) -> ApplyImage {
+    let dynamic = dynamic.clone();
+    // Nothing waits for this lock: the watcher applies one image at a time.
+    let applier = Mutex::new(ImageApplier::new(
+        replicas.clone(),
+        Arc::new(move |image, topic| dynamic.topic(image, topic)),
+        Arc::new(move |broker_epoch| lease.is_valid(broker_epoch)),
+    ));
+    Arc::new(move |image, delta| {
+        live.apply(image, delta);
+        applier.lock().apply(image, delta);
+    })
 }
 
 /// The tasks that need the assembled parts.

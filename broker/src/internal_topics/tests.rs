@@ -24,6 +24,7 @@ use ottla_storage::log_manager::{LogManager, LogManagerConfig};
 
 use super::runtime::LEASE_LOOK_INTERVAL;
 use super::*;
+use crate::replication::replica_manager::applier::ImageApplier;
 use crate::replication::replica_manager::{ReplicaManager, ReplicaManagerParts};
 use crate::replication::rules::leadership::succession::Successor;
 use crate::replication::throttle::Throttles;
@@ -108,6 +109,7 @@ const BROKER: BrokerId = BrokerId(1);
 struct World {
     folder: tempfile::TempDir,
     replicas: Arc<ReplicaManager>,
+    applier: ImageApplier,
     publisher: ImagePublisher,
     image: MetadataImage,
     time: Arc<ManualTime>,
@@ -138,12 +140,12 @@ impl World {
             broker_id: BROKER,
             logs,
             image: handle.clone(),
-            topic_config: source,
-            lease: Arc::new(move |_| is_valid.load(Ordering::Relaxed)),
             fetchers: None,
             move_rate: Arc::new(|| u64::MAX),
             throttles: Throttles::none(),
         });
+        let has_lease = Arc::new(move |_| is_valid.load(Ordering::Relaxed));
+        let applier = ImageApplier::new(replicas.clone(), source, has_lease);
         let time = Arc::new(ManualTime::new(0, 1_000));
         let clock = Clock::manual(time.clone());
         let new_machine = |_| Counts::default();
@@ -152,7 +154,7 @@ impl World {
         image.brokers.insert(BROKER, BrokerImage::registered(BROKER));
         let shutdown = Shutdown::new();
         shutdown.spawn(runtime.clone().run(shutdown.clone()));
-        Self { folder, replicas, publisher, image, time, runtime, lease, shutdown }
+        Self { folder, replicas, applier, publisher, image, time, runtime, lease, shutdown }
     }
 
     /// Publishes an image with this leader of partition 0.
@@ -186,7 +188,7 @@ impl World {
     fn publish(&mut self) {
         self.image.zxid = Zxid(self.image.zxid.0 + 1);
         let topics = self.image.topics.keys().cloned().collect();
-        self.replicas.apply(&self.image, &Delta { topics, ..Delta::default() });
+        self.applier.apply(&self.image, &Delta { topics, ..Delta::default() });
         self.publisher.publish(Arc::new(self.image.clone()));
     }
 

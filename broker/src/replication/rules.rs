@@ -7,7 +7,8 @@
 //! - [`divergence`] finds the offset from which two logs differ.
 //! - [`pipeline`] decides when fetches and responses are sent, and which records continue a log.
 //! - [`conditions`] decides when a clock, or a link to another broker, has failed.
-//! - [`repair`] decides which replicas may supply the records for a damaged one.
+//! - [`repair`] decides which replicas may supply the records for a damaged one, and
+//!   [`refetch`] when a log that lacks records is cut.
 //! - `ownership` decides whether a log may be given up.
 //! - [`read_replica`] sends consumers to a follower in their rack.
 
@@ -18,6 +19,7 @@ pub mod leadership;
 pub(super) mod ownership;
 pub mod pipeline;
 pub(crate) mod read_replica;
+pub mod refetch;
 pub mod repair;
 pub mod role;
 pub mod settings;

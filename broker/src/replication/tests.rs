@@ -36,6 +36,7 @@ use super::outcome::LATEST;
 use super::partition::following::Fetched;
 use super::partition::leading::FollowerPosition;
 use super::partition::{FollowError, Isolation, Lease, Partition, PartitionParts, Reader, Shared};
+use super::replica_manager::applier::ImageApplier;
 use super::replica_manager::{ReplicaManager, ReplicaManagerParts};
 use super::rules::divergence::LogEnd;
 use super::rules::leadership::Ends;
@@ -143,43 +144,42 @@ pub(super) fn image_of(topics: &[(&str, TopicId)]) -> (MetadataImage, Delta) {
 
 /// A broker's partitions, without fetchers. `min.insync.replicas` of each topic is the number of
 /// its overrides.
-pub(super) fn replicas_on(logs: &Arc<LogManager>) -> Arc<ReplicaManager> {
+pub(super) fn replicas_on(logs: &Arc<LogManager>) -> (Arc<ReplicaManager>, ImageApplier) {
     let source = Arc::new(|image: &MetadataImage, topic: &str| {
         let min_insync_replicas = i32::try_from(image.topic_overrides(topic).len()).unwrap();
         TopicConfig { min_insync_replicas, ..TopicConfig::default() }
     });
     let (_publisher, image) = image_channel();
-    ReplicaManager::new(ReplicaManagerParts {
+    let replicas = ReplicaManager::new(ReplicaManagerParts {
         broker_id: BROKER,
         logs: logs.clone(),
         image,
-        topic_config: source,
-        lease: Arc::new(|_| true),
         fetchers: None,
         move_rate: Arc::new(|| u64::MAX),
         throttles: Throttles::none(),
-    })
+    });
+    (replicas.clone(), ImageApplier::new(replicas, source, Arc::new(|_| true)))
 }
 
 #[test]
 fn a_partition_hears_of_its_own_changes_and_of_its_topics() {
     let folder = ottla_testing::folder();
-    let replicas = replicas_on(&logs_in(&folder));
+    let (replicas, mut applier) = replicas_on(&logs_in(&folder));
     let (mut image, delta) = image_of(&[("t", TopicId::random().unwrap())]);
     let topic = Arc::make_mut(image.topics.get_mut("t").unwrap());
     topic.partitions = vec![PartitionImage { replicas: vec![BROKER; 3], ..led_here() }; 3];
-    replicas.apply(&image, &delta);
+    applier.apply(&image, &delta);
     let epochs = || [0, 1, 2].map(|n| replicas.partition("t", n).unwrap().leader_epoch());
     let min_insync =
         || [0, 1, 2].map(|n| replicas.partition("t", n).unwrap().replica().settings().min_insync);
     assert_eq!((epochs(), min_insync()), ([0; 3], [1; 3]));
     Arc::make_mut(image.topics.get_mut("t").unwrap()).partitions[1].leader_epoch = 7;
-    replicas.apply(&image, &delta);
+    applier.apply(&image, &delta);
     assert_eq!(epochs(), [0, 7, 0]);
     let overrides = [("a", "1"), ("b", "2")].map(|(key, value)| (key.into(), value.into()));
     let config = Guarded { value: Arc::new(Overrides::from(overrides)), node_version: 0 };
     image.topic_configs.insert("t".into(), config);
-    replicas.apply(&image, &delta);
+    applier.apply(&image, &delta);
     assert_eq!((epochs(), min_insync()), ([0, 7, 0], [2; 3]));
 }
 
@@ -205,17 +205,17 @@ fn a_log_that_cannot_be_opened_is_left_to_others_and_tried_again() {
         ..LogManagerConfig::new(vec![folder.path().to_owned()], BROKER)
     };
     let logs = LogManager::open(config, 0).unwrap();
-    let replicas = replicas_on(&logs);
+    let (replicas, mut applier) = replicas_on(&logs);
     let name = TopicPartition::new("t", 0);
     files.0.store(true, Ordering::Relaxed);
     let (image, delta) = image_of(&[("t", TopicId::random().unwrap())]);
-    replicas.apply(&image, &delta);
+    applier.apply(&image, &delta);
     assert!(logs.log(&name).is_none());
     assert!(replicas.failed().take().contains(&name));
     files.0.store(false, Ordering::Relaxed);
-    replicas.apply(&image, &Delta::default());
+    applier.apply(&image, &Delta::default());
     assert!(logs.log(&name).is_none(), "not with each image");
-    replicas.apply(&image, &Delta { is_reminder: true, ..Delta::default() });
+    applier.apply(&image, &Delta { is_reminder: true, ..Delta::default() });
     assert!(logs.log(&name).is_some() && replicas.partition("t", 0).is_ok());
 }
 
@@ -224,7 +224,7 @@ async fn a_broker_cannot_go_on_without_any_directory() {
     let folders = [ottla_testing::folder(), ottla_testing::folder()];
     let paths = folders.each_ref().map(|folder| folder.path().to_owned());
     let logs = LogManager::open(LogManagerConfig::new(paths.into(), BROKER), 0).unwrap();
-    let replicas = replicas_on(&logs);
+    let (replicas, mut applier) = replicas_on(&logs);
     let cause = StorageError::NoDirectory { what: "the story".to_owned() };
     logs.dirs()[0].fail(&cause);
     assert!(replicas.every_dir_failed().now_or_never().is_none());
@@ -305,16 +305,16 @@ fn a_log_without_a_topic_is_kept_unserved_until_the_topic_is_back() {
     let logs = logs_in(&folder);
     let id = TopicId::random().unwrap();
     let lost = logs.get_or_create(&TopicPartition::new("lost", 0), id, Arc::default(), 0).unwrap();
-    let replicas = replicas_on(&logs);
+    let (replicas, mut applier) = replicas_on(&logs);
     let unknown = || replicas.unserved_topics().unknown.len();
-    replicas.apply(&MetadataImage::default(), &Delta::default());
+    applier.apply(&MetadataImage::default(), &Delta::default());
     assert_eq!(unknown(), 0, "nothing is known of the cluster yet");
     let (image, delta) = image_of(&[("known", id)]);
-    replicas.apply(&image, &delta);
+    applier.apply(&image, &delta);
     assert_eq!(unknown(), 1);
     assert!(replicas.partition("lost", 0).is_err() && !lost.config().cleanup_delete);
     let (image, delta) = image_of(&[("known", id), ("lost", id)]);
-    replicas.apply(&image, &delta);
+    applier.apply(&image, &delta);
     assert_eq!(unknown(), 0);
     assert!(Arc::ptr_eq(&replicas.partition("lost", 0).unwrap().log().local(), &lost));
     assert!(lost.config().cleanup_delete);

@@ -117,14 +117,14 @@ async fn a_leader_that_hears_of_its_successor_sends_everybody_on() {
 #[test]
 fn a_delayed_image_ends_a_lost_leadership_and_waits_for_no_change_of_role() {
     let (folder, this) = (ottla_testing::folder(), BrokerId(1));
-    let replicas = replicas_on(&logs_in(&folder));
+    let (replicas, mut applier) = replicas_on(&logs_in(&folder));
     let topic_id = TopicId::random().unwrap();
     let (mut image, delta) = image_of(&[("t", topic_id)]);
     image.topic_names.insert(topic_id, "t".into());
     image.brokers.insert(this, BrokerImage::registered(this));
     let topic = Arc::make_mut(image.topics.get_mut("t").unwrap());
     topic.partitions[0].state_mzxid = Zxid(2000);
-    replicas.apply(&image, &delta);
+    applier.apply(&image, &delta);
     let partition = replicas.partition("t", 0).unwrap();
     assert!(partition.leading().is_some());
     let mut after_election = |leader, leader_epoch| {
