@@ -94,7 +94,7 @@ impl LagWatch {
     /// A consumer has asked this replica for deleted records. Some clients do not ask the leader
     /// before they continue elsewhere, so a follower passes it on.
     pub(crate) fn note_miss(&self, partition: &Partition, miss: Miss) {
-        partition.log().note_miss(miss.clone());
+        partition.log().retention().note_miss(miss.clone());
         if partition.is_leader() {
             return;
         }

@@ -10,14 +10,13 @@ const METHODS_MAX: usize = 60;
 
 /// A type's name, the folder of its crate, and the most methods that it may have. Lower a limit
 /// when its type shrinks.
-const LARGE_TYPES: [(&str, &str, usize); 11] = [
-    ("Log", "broker/storage", 150),
+const LARGE_TYPES: [(&str, &str, usize); 10] = [
     ("Raft", "coordinator", 130),
+    ("Log", "broker/storage", 115),
     ("Partition", "broker", 90),
     ("LogManager", "broker/storage", 75),
     ("ClassicGroup", "broker/groups", 75),
     ("GroupShard", "broker/groups", 70),
-    ("UnifiedLog", "broker", 70),
     ("Segment", "broker/storage", 65),
     ("Service", "coordinator", 65),
     // These two are lists of requests, so their limits may rise with a new request.

@@ -132,7 +132,7 @@ impl Deletion {
             let _ = partition.committed(awaited, end.epoch, deadline).await;
         }
         let offset = if offset == ALL_COMMITTED { partition.high_watermark() } else { offset };
-        partition.log().note_trim(offset);
+        partition.log().retention().note_trim(offset);
         context.parts.tiering.move_start(&partition, offset).await?;
         let start = partition.delete_records_before(offset)?;
         Ok((partition, start))

@@ -146,9 +146,11 @@ fn reports(replicas: &ReplicaManager, probes: Vec<Probe>) -> (Vec<ProbeAnswer>, 
             continue;
         }
         let is_leader = partition.is_leader();
-        let Some(log) = partition.log().report_start(lowest, is_leader) else { continue };
+        let Some(log) = partition.log().retention().report_start(lowest, is_leader) else {
+            continue;
+        };
         if let Some(miss) = miss.filter(|miss| miss.start <= log.start) {
-            partition.log().note_miss(miss);
+            partition.log().retention().note_miss(miss);
         }
         for (offset, known_end) in counts {
             if offset.max(log.start) < log.end && known_end != Some(log.end) {

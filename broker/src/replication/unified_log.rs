@@ -2,8 +2,8 @@
 //! replica's role: leader epochs come in as arguments.
 //!
 //! The *local* log is the part on disk. [`start`] says where the whole begins, [`reads`] and
-//! [`remote_part`] read the two parts, [`local_tier`] moves the border between them, and [`stalls`]
-//! keeps a disk that hangs from holding up the broker.
+//! [`remote_part`] read the two parts, [`local_tier`] moves the border between them, [`retention`]
+//! says what will be deleted, and [`stalls`] keeps a disk that hangs from holding up the broker.
 
 pub(crate) mod local_tier;
 mod reads;
@@ -12,7 +12,6 @@ pub(crate) mod remote_part;
 pub(crate) mod retention;
 pub(super) mod stalls;
 mod start;
-mod start_history;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
@@ -23,7 +22,6 @@ use ottla_common::clock::wall_time_ms;
 use ottla_common::cluster_tree::RemoteLog;
 use ottla_common::types::{TopicId, TopicPartition};
 use ottla_metadata::config::topic::TieringConfig;
-use ottla_retention::start_history::StartHistory;
 use ottla_storage::dir::log_dirs::LogDir;
 use ottla_storage::error::StorageError;
 use ottla_storage::formats::leader_epochs::EpochEnd;
@@ -35,6 +33,7 @@ use parking_lot::Mutex;
 
 use super::rules::leadership::Ends;
 use local_tier::LocalTier;
+use retention::{LogRetention, RetentionState};
 
 pub struct UnifiedLog {
     topic_partition: TopicPartition,
@@ -52,8 +51,7 @@ pub struct UnifiedLog {
     /// A log start offset that has to reach the pointer before the local log may take it.
     requested_start: AtomicI64,
     cut: Mutex<Option<MirrorCut>>,
-    start_history: Mutex<StartHistory>,
-    retention: Mutex<retention::RetentionState>,
+    retention: RetentionState,
 }
 
 /// Where a mirror has cut its log, and in which leader epoch.
@@ -96,8 +94,7 @@ impl UnifiedLog {
             leader_start: AtomicI64::new(0),
             requested_start: AtomicI64::new(0),
             cut: Mutex::default(),
-            start_history: Mutex::default(),
-            retention: Mutex::default(),
+            retention: RetentionState::default(),
         }
     }
 
@@ -111,6 +108,10 @@ impl UnifiedLog {
 
     pub(crate) fn tier(&self) -> LocalTier<'_> {
         LocalTier::of(self)
+    }
+
+    pub(crate) fn retention(&self) -> LogRetention<'_> {
+        LogRetention::of(self)
     }
 
     pub(crate) fn key(&self) -> PartitionKey {

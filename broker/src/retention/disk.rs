@@ -94,8 +94,9 @@ struct Source {
 impl Disk {
     /// Waits for the disk.
     fn round(&mut self, watched: &[Arc<Partition>]) -> Option<Requests> {
-        let may_shrink =
-            |partition: &Arc<Partition>| partition.log().may_delete_early() && self.has(partition);
+        let may_shrink = |partition: &Arc<Partition>| {
+            partition.log().retention().may_delete_early() && self.has(partition)
+        };
         if !self.dir.is_responsive() || !watched.iter().any(may_shrink) {
             self.state = State::default();
             return None;
@@ -127,7 +128,7 @@ impl Disk {
         let is_reported = expected.after_freeing(survey.trash_bytes).is_short();
         self.state.shortage = is_reported.then_some((since_ms, survey));
         for partition in all.iter().filter(|partition| is_evictable(partition)) {
-            partition.log().request_eviction();
+            partition.log().retention().request_eviction();
         }
         let bytes = self.state.relief.bytes_to_delete(&survey, now_ms).min(survey.expendable_bytes);
         if bytes == 0 || self.dir.free_trash_bytes(expected.excess_bytes()) > 0 {
@@ -165,7 +166,7 @@ impl Disk {
 
     fn candidates(&self, partition: &Arc<Partition>) -> Option<(Source, Candidates)> {
         let leader = partition.elected().leader?;
-        let spans = partition.log().expendable(leader == self.broker_id);
+        let spans = partition.log().retention().expendable(leader == self.broker_id);
         let is_overdue = self.leaders.is_overdue(leader, partition);
         Some((Source { partition: partition.clone(), leader }, Candidates { spans, is_overdue }))
     }

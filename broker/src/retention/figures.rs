@@ -52,7 +52,7 @@ fn measure(all: &[Arc<Partition>], known: &FirstTimestamps) -> (Figures, FirstTi
     let valid_until_ms = monotonic_ms() + AGE_MAX_MS;
     let (mut figures, mut read) =
         (Figures { valid_until_ms, ..Figures::default() }, FirstTimestamps::new());
-    for partition in all.iter().filter(|partition| partition.log().may_delete_early()) {
+    for partition in all.iter().filter(|partition| partition.log().retention().may_delete_early()) {
         let (log, name) = (partition.log(), partition.topic_partition());
         let kept = figures.topics.entry(name.topic.clone()).or_default();
         if log.is_stalled() {
@@ -61,7 +61,8 @@ fn measure(all: &[Arc<Partition>], known: &FirstTimestamps) -> (Figures, FirstTi
         }
         let (local, is_leader) = (log.figures(), partition.is_leader());
         if partition.elected().leader.is_some() {
-            let bytes: u64 = log.expendable(is_leader).iter().map(|span| span.bytes).sum();
+            let bytes: u64 =
+                log.retention().expendable(is_leader).iter().map(|span| span.bytes).sum();
             *figures.expendable_bytes.entry(local.dir.path().to_owned()).or_default() += bytes;
         }
         let start = local.offsets.start;
@@ -69,7 +70,9 @@ fn measure(all: &[Arc<Partition>], known: &FirstTimestamps) -> (Figures, FirstTi
             continue;
         }
         let key = (partition.topic_id(), name.partition, start);
-        let Some(first_ms) = known.get(&key).copied().or_else(|| log.first_timestamp_ms()) else {
+        let Some(first_ms) =
+            known.get(&key).copied().or_else(|| log.retention().first_timestamp_ms())
+        else {
             kept.is_unknown = true;
             continue;
         };

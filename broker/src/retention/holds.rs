@@ -53,8 +53,10 @@ impl Waiting {
             return None;
         }
         let (groups, is_leader) = (config.named_groups(), partition.is_leader());
-        let due_before = if groups.is_empty() { None } else { log.due_before(is_leader) };
-        log.with_holds(|holds| holds.keep_only(if due_before.is_some() { groups } else { &[] }));
+        let due_before =
+            if groups.is_empty() { None } else { log.retention().due_before(is_leader) };
+        log.retention()
+            .with_holds(|holds| holds.keep_only(if due_before.is_some() { groups } else { &[] }));
         Some(Self { partition: partition.clone(), is_leader, due_before: due_before? })
     }
 
@@ -67,7 +69,7 @@ impl Waiting {
             }
             answer => answer,
         };
-        log.with_holds(|holds| holds.note(group, answer, asked));
+        log.retention().with_holds(|holds| holds.note(group, answer, asked));
     }
 }
 
@@ -133,7 +135,7 @@ fn warnings(all: &[Waiting]) -> Vec<HoldWarning> {
     let mut counts: BTreeMap<_, usize> = BTreeMap::new();
     for Waiting { partition, due_before, .. } in all.iter().filter(|waiting| waiting.is_leader) {
         let has_limit = partition.log().config().retention_bytes >= 0;
-        partition.log().with_holds(|holds| {
+        partition.log().retention().with_holds(|holds| {
             for (group, answer) in holds.answers() {
                 let cause = match answer {
                     Answer::NoOffset => HoldCause::NoOffset,

@@ -290,7 +290,13 @@ impl ShareLeader {
             counts.deleted
         {
             let group = Some(self.key.group_id.to_string());
-            self.partition.log().note_miss(Miss { group, offset, start, count, ago_ms: 0 });
+            self.partition.log().retention().note_miss(Miss {
+                group,
+                offset,
+                start,
+                count,
+                ago_ms: 0,
+            });
         }
         if records.needs_write() {
             self.has_write.notify_one();

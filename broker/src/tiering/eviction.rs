@@ -40,7 +40,7 @@ pub(super) async fn watch_disks(service: Arc<Service>) {
 
 fn lacks_room(service: &Service, partition: &Partition) -> bool {
     let dir = partition.log().figures().dir;
-    partition.log().is_eviction_requested()
+    partition.log().retention().is_eviction_requested()
         || dir.space().is_short()
         || service.nearly_full.lock().iter().any(|path| path == dir.path())
 }

@@ -266,7 +266,8 @@ impl Job {
     ) -> Result<bool, BucketError> {
         let (partition, ownership) =
             (&self.partition, service.ownership().ok_or(BucketError::Outdated)?);
-        let (retention, tiering) = (partition.log().retention_limits(), partition.log().tiering());
+        let (retention, tiering) =
+            (partition.log().retention().limits(), partition.log().tiering());
         let led = Led {
             partition,
             leader_epoch,
@@ -320,7 +321,7 @@ impl Job {
         let Some(committed) = archiver.committed() else { return Ok(has_more) };
         partition.remote_part().note_manifest(committed);
         if partition.log().starts_in_bucket() {
-            partition.log().set_remote_risk(led.risk(&committed.manifest, wall_ms));
+            partition.log().retention().set_remote_risk(led.risk(&committed.manifest, wall_ms));
         }
         match partition
             .log()

@@ -45,7 +45,7 @@
 //! | `leader-epoch-checkpoint` | where each leader epoch begins | [`leader_epochs`] |
 //! | `partition.metadata` | the topic ID | [`checkpoints`] |
 //! | `missing-offsets` | records that the log has lost, or may have | [`checkpoints`] |
-//! | `damaged-offsets` | those of them that await a repair | `log::losses` |
+//! | `damaged-offsets` | those of them that await a repair | [`log::damage`] |
 //! | `evicted` | earlier records are in the bucket, not deleted | [`log::tier`] |
 //! | `*.deleted`, `*.cleaned`, `*.swap`, `*.tmp` | temporary; see | [`temporary_files`] |
 //!

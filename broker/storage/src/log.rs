@@ -10,6 +10,7 @@
 //! | [`UnstableTransactions`] | what holds back the last stable offset | briefly |
 //! | [`LogSync`] | flushes and checkpoints | its own, held during a flush; appends continue |
 //! | [`CleaningState`] | whether compaction may touch the log | briefly |
+//! | [`LogDamage`] | the lost records; why repairs failed | briefly, changed under the writer's |
 //! | [`LogFolder`] | the place on disk; whether the log is closed | briefly |
 //!
 //! Replication sees only the `pub` methods; [`Log::offsets`] and [`Log::producer_figures`] give it
@@ -17,6 +18,16 @@
 //!
 //! Batches are **flushed** once they are on disk, if only in the journal that the logs of a
 //! directory share, and **synced** once they are on disk in their segment files.
+//!
+//! These words describe damage:
+//!
+//! - A segment is **suspect** after a read has failed, until a check has read all of it.
+//! - Batches are **damaged** if a check has found them invalid. Readers stop before them.
+//! - Records are **awaited** if an empty batch, a *placeholder*, has replaced their damaged bytes
+//!   and another replica may supply them. Readers stop there too.
+//! - Records are **missing** if the log has lost them and does not await them. Readers pass over
+//!   their placeholder. An empty range of missing records says that the log may have lost its end.
+//! - Awaited records are **given up** when no replica has them. They are missing from then on.
 
 pub(crate) mod append_validation;
 pub(crate) mod cleaning_state;
@@ -28,7 +39,7 @@ pub(crate) mod inventory_entry;
 pub(crate) mod journal_guard;
 pub mod key_lookup;
 pub(crate) mod leader_epoch_cache;
-pub(crate) mod losses;
+pub(crate) mod placeholders;
 pub mod producers;
 pub mod reader;
 mod retention;
@@ -39,7 +50,6 @@ pub mod tier;
 pub(crate) mod writer;
 mod written_start;
 
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -63,9 +73,9 @@ use crate::segment::timestamps::{TimestampSearch, TimestampedOffset};
 pub use append_validation::AppendOrigin;
 use append_validation::validate_for_leader;
 use cleaning_state::CleaningState;
+use damage::{DamageRecord, LogDamage};
 use folder::LogFolder;
 use leader_epoch_cache::LeaderEpochCache;
-use losses::Losses;
 pub use producers::ProducerDescription;
 use producers::verification::{FirstWrite, PlannedWrite};
 use producers::{ProducerStateManager, UnstableTransactions};
@@ -87,7 +97,7 @@ pub(super) struct LoadedLog {
     /// The epochs differ from those in their file.
     pub epochs_are_dirty: bool,
     pub offsets: LogOffsets,
-    pub losses: Losses,
+    pub damage: DamageRecord,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -118,9 +128,7 @@ pub struct Log {
     holds: Mutex<Holds>,
     /// See [`Log::is_evicted`].
     is_evicted: AtomicBool,
-    losses: Losses,
-    /// Why the last repair has left damage, by its first offset.
-    obstacles: Mutex<BTreeMap<i64, damage::Obstacle>>,
+    damage: DamageRecord,
 }
 
 type Found = Result<Option<TimestampedOffset>, StorageError>;
@@ -161,8 +169,7 @@ impl Log {
             is_follower: AtomicBool::new(false),
             holds: Mutex::default(),
             is_evicted,
-            losses: loaded.losses,
-            obstacles: Mutex::default(),
+            damage: loaded.damage,
         }
     }
 
@@ -194,6 +201,10 @@ impl Log {
     /// Takes effect with the next append.
     pub fn set_config(&self, config: Arc<LogConfig>) {
         self.config.store(config);
+    }
+
+    pub fn damage(&self) -> LogDamage<'_> {
+        LogDamage::of(self)
     }
 
     pub(super) fn log_folder(&self) -> &LogFolder {
@@ -301,7 +312,7 @@ impl Log {
     /// If the offset is not in the log, or the disk fails.
     pub fn read_committed(&self, request: LogReadRequest) -> Result<CommittedRead, LogReadError> {
         let log_start_offset = self.check_readable(request.offset)?;
-        self.check_transactions_known()?;
+        self.damage().check_transactions_known()?;
         let segments = self.segments.load();
         let read = self.read_from(&segments, log_start_offset, request)?;
         let mut aborted = Vec::new();
@@ -346,7 +357,7 @@ impl Log {
         log_start_offset: i64,
         request: LogReadRequest,
     ) -> Result<LogRead, LogReadError> {
-        let upper_bound = request.upper_bound.min(self.repaired_until(request.offset)?);
+        let upper_bound = request.upper_bound.min(self.damage().repaired_until(request.offset)?);
         let request = LogReadRequest { upper_bound, ..request };
         let read = reader::read(segments, &|| self.epochs().epochs(), log_start_offset, request);
         read.map_err(|error| LogReadError::Storage(self.folder.read_failed(error)))
@@ -505,8 +516,8 @@ impl Log {
     /// If the disk fails; the directory is offline then.
     pub fn truncate_to(&self, offset: i64) -> Result<(), StorageError> {
         let mut writer = self.writer()?;
-        match self.damage_across(offset) {
-            Some(kept) => self.truncate_within_damage(&mut writer, kept),
+        match self.damage().kept_by_truncation(offset) {
+            Some(kept) => self.damage().truncate_within_damage(&mut writer, kept),
             None => writer.truncate_to(offset, &self.config()),
         }
     }

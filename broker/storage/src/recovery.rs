@@ -37,8 +37,8 @@ use crate::formats::checkpoints::{
     read_epochs, read_ranges, read_topic_id, write_ranges, write_topic_id,
 };
 use crate::formats::leader_epochs::LeaderEpochs;
+use crate::log::damage::DamageRecord;
 use crate::log::folder::LogFolder;
-use crate::log::losses::Losses;
 use crate::log::producers::{ProducerState, ProducerStateManager, SnapshotFiles};
 use crate::log::temporary_files;
 use crate::log::temporary_files::FolderContents;
@@ -192,14 +192,13 @@ impl Recovery<'_> {
         producers.find_unreplicated(&segments, offsets.high_watermark)?;
         let mut missing = self.forget_outdated_missing(start, end)?;
         missing.extend(self.last_gap.get().map(|first| OffsetRange { first, next: first }));
-        missing.sort_by_key(|range| range.first);
         let log = LoadedLog {
             segments,
             producers,
             epochs,
             epochs_are_dirty,
             offsets,
-            losses: Losses::new(missing, self.repairable.take()),
+            damage: DamageRecord::new(missing, self.repairable.take()),
         };
         Ok(Recovered { topic_id: self.load_topic_id(start == end)?, has_new_files, log })
     }

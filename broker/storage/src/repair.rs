@@ -8,6 +8,7 @@ mod copies;
 mod rewriting;
 mod side_files;
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -21,50 +22,72 @@ use crate::error::StorageError;
 use crate::formats::checkpoints::OffsetRange;
 use crate::log::Log;
 use crate::log::damage::Obstacle;
-use crate::log::losses::is_placeholder;
-use crate::scrub::Medium;
+use crate::log::placeholders::is_placeholder;
+use crate::scrub::{Medium, check_segment};
 use crate::segment::Segment;
 use crate::segment::damage::Extent;
-use copies::{COPY_BYTES, Patch};
-pub use copies::{CopiedBatches, CopyRefusal, WantedBatches};
+use copies::{COPY_BYTES, Patch, fetch_patch, may_have_gaps};
+pub use copies::{CopiedBatches, CopyRefusal, WantedBatches, copy_for_repair};
+use side_files::settle_placeholders;
 
 /// Asks the other replicas. Those that answer must have this log's history up to the batches.
 pub type CopySource<'a> = &'a dyn Fn(&WantedBatches) -> Result<CopiedBatches, Obstacle>;
 
-impl Log {
-    /// Checks the suspect segments and repairs what it can. Returns the number of repaired ranges;
-    /// [`Log::damage`] says why others remain. Only one call may run at a time.
-    pub fn repair(&self, source: CopySource<'_>, pace: Pace<'_>, now_ms: i64) -> usize {
-        let mut repair = Repair {
-            log: self,
-            source,
-            pace,
-            now_ms,
-            truncations: self.offsets().truncations,
-            obstacles: BTreeMap::new(),
-            repaired: 0,
-        };
-        for segment in self.segments().load_full().iter() {
-            if let Err(error) = repair.repair_segment(segment) {
-                debug!(log = %self.topic_partition(), %error, "cannot repair a segment");
-                repair.note_error(segment.extent().offsets, &error);
-            }
+/// Checks the suspect segments and repairs what it can. Returns the number of repaired ranges;
+/// [`LogDamage::ranges`](crate::log::damage::LogDamage::ranges) says why others remain. Only one
+/// call may run at a time.
+pub fn repair_log(log: &Log, source: CopySource<'_>, pace: Pace<'_>, now_ms: i64) -> usize {
+    let mut repair = Repair {
+        log,
+        source,
+        pace,
+        now_ms,
+        truncations: log.offsets().truncations,
+        obstacles: BTreeMap::new(),
+        repaired: 0,
+    };
+    for segment in log.segments().load_full().iter() {
+        if let Err(error) = repair.repair_segment(segment) {
+            debug!(log = %log.topic_partition(), %error, "cannot repair a segment");
+            repair.note_error(segment.extent().offsets, &error);
         }
-        if let Err(error) = self.give_up_unawaited().and_then(|()| self.settle_placeholders()) {
-            repair.note_error(0..i64::MAX, &error);
-        }
-        self.set_obstacles(repair.obstacles);
-        if repair.repaired > 0 {
-            self.cleaning().note_repair();
-        }
-        repair.repaired
     }
+    if let Err(error) = log.damage().give_up_unawaited().and_then(|()| settle_placeholders(log)) {
+        repair.note_error(0..i64::MAX, &error);
+    }
+    log.damage().set_obstacles(repair.obstacles);
+    if repair.repaired > 0 {
+        log.cleaning().note_repair();
+    }
+    repair.repaired
+}
 
-    fn find_placeholder(&self, range: OffsetRange) -> Result<Option<Extent>, StorageError> {
-        let Some(segment) = self.segment_with(range.first) else { return Ok(None) };
-        let found = segment.find_batch(range.first).map_err(|error| segment.scan_failed(error))?;
-        let found = found.filter(|batch| is_placeholder(&batch.header)).map(|batch| batch.extent());
-        Ok(found.filter(|found| found.offsets == (range.first..range.next)))
+fn find_placeholder(log: &Log, range: OffsetRange) -> Result<Option<Extent>, StorageError> {
+    let Some(segment) = log.segments().find(range.first) else { return Ok(None) };
+    let found = segment.find_batch(range.first).map_err(|error| segment.scan_failed(error))?;
+    let found = found.filter(|batch| is_placeholder(&batch.header)).map(|batch| batch.extent());
+    Ok(found.filter(|found| found.offsets == (range.first..range.next)))
+}
+
+/// How a patch fits the damage at whose start it begins.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Fit {
+    /// It has all offsets of the damage, in as many bytes.
+    Whole,
+    /// It has the first offsets, and leaves room for the others.
+    FirstPart,
+    /// Its size is another, or the rest of the copy may have another.
+    NeedsNewFile,
+}
+
+impl Fit {
+    fn of(patched: &Extent, damage: &Extent, may_have_gaps: bool) -> Self {
+        let has_all_offsets = patched.offsets.end == damage.offsets.end;
+        match patched.positions.end.cmp(&damage.positions.end) {
+            Ordering::Equal if has_all_offsets => Self::Whole,
+            Ordering::Less if !has_all_offsets && !may_have_gaps => Self::FirstPart,
+            _ => Self::NeedsNewFile,
+        }
     }
 }
 
@@ -107,24 +130,31 @@ impl Repair<'_> {
             }
             return Ok(());
         }
-        for range in self.log.awaited_offsets() {
+        for range in self.log.damage().awaited_offsets() {
             let is_damaged = left.iter().any(|damage| damage.offsets.contains(&range.first));
             if offsets.contains(&range.first)
                 && !is_damaged
-                && let Some(placeholder) = self.log.find_placeholder(range)?
+                && let Some(placeholder) = find_placeholder(self.log, range)?
                 && self.give_up_lost(&placeholder)?
             {
                 misfits.push(placeholder);
             }
         }
         misfits.sort_by_key(|part| part.positions.start);
+        // The rewrite would copy other damage as if it were intact.
+        assert!(left.iter().all(|damage| misfits.contains(damage)), "{left:?}, {misfits:?}");
+        // No assertion: the parts come from damaged bytes, and a check may change them meanwhile.
+        if !misfits.is_sorted_by(|part, next| part.positions.end <= next.positions.start) {
+            let what = format!("the parts to rewrite overlap: {misfits:?}");
+            return Err(StorageError::Corrupt { path: segment.file().path().to_owned(), what });
+        }
         if misfits.is_empty() { Ok(()) } else { self.rewrite(segment, &misfits) }
     }
 
     /// Readers get their bytes from the page cache, which may be damaged while the disk is not.
     fn check_suspect(&self, segment: &Arc<Segment>) -> Result<(), StorageError> {
         for medium in [Medium::Device, Medium::PageCache] {
-            let checked = self.log.check_segment(segment, medium, self.pace);
+            let checked = check_segment(self.log, segment, medium, self.pace);
             // The next read that fails asks for another check.
             match checked.inspect_err(|_| segment.clear_suspicion())? {
                 None => return Ok(()),
@@ -151,29 +181,34 @@ impl Repair<'_> {
             else {
                 return Ok(None);
             };
-            let (bytes, is_all) = (patch.bytes(), patch.end_offset == damage.offsets.end);
-            let end = damage.positions.start + bytes.len() as u64;
-            let is_first_part = end < damage.positions.end && !self.log.may_have_gaps();
-            if !(if is_all { end == damage.positions.end } else { is_first_part }) {
-                return Ok(Some(damage));
-            }
+            let bytes = patch.bytes();
             let patched = Extent {
-                positions: damage.positions.start..end,
+                positions: damage.positions.start..damage.positions.start + bytes.len() as u64,
                 offsets: damage.offsets.start..patch.end_offset,
             };
+            let fit = Fit::of(&patched, &damage, may_have_gaps(self.log));
+            if fit == Fit::NeedsNewFile {
+                return Ok(Some(damage));
+            }
             self.keep_in_trash(segment, &patched)?;
             let _writer = self.log.writer()?;
             let mut known = segment.damage();
             let place = known.iter().position(|known| *known == damage);
             let Some(place) = place.filter(|_| self.is_current(segment)) else { return Ok(None) };
+            assert!(
+                patched.positions.end <= damage.positions.end
+                    && patched.offsets.end <= damage.offsets.end,
+                "the patch {patched:?} ends behind the damage {damage:?}"
+            );
             let written = segment.overwrite(patched.positions.start, &bytes);
             written.map_err(|error| self.log.failed(segment.error("repair")(error)))?;
-            (damage.positions.start, damage.offsets.start) = (end, patch.end_offset);
-            known.splice(place..=place, (!is_all).then(|| damage.clone()));
+            damage.positions.start = patched.positions.end;
+            damage.offsets.start = patched.offsets.end;
+            known.splice(place..=place, (fit == Fit::FirstPart).then(|| damage.clone()));
             // Its indexes are unchecked so far, and the disk may not keep the new bytes either.
             segment.suspect();
             segment.set_damage(known);
-            if is_all {
+            if fit == Fit::Whole {
                 self.note_repaired(&patched);
                 return Ok(None);
             }
@@ -232,14 +267,14 @@ impl Repair<'_> {
         if self.log.offsets().truncations != self.truncations {
             return Ok(false);
         }
-        lost.iter().try_for_each(|range| self.log.give_up(&writer, *range))?;
+        lost.iter().try_for_each(|range| self.log.damage().give_up(&writer, *range))?;
         Ok(lost.iter().all(|range| (range.first..range.next) != placeholder.offsets))
     }
 
     /// Some batches of `damage` from an offset on. Notes the obstacle if there are none.
     fn fetch(&mut self, damage: &Extent, offset: i64) -> Option<Patch> {
         let rest = Extent { offsets: offset..damage.offsets.end, ..damage.clone() };
-        let fetched = self.log.fetch_patch(&rest, self.source);
+        let fetched = fetch_patch(self.log, &rest, self.source);
         fetched.map_err(|obstacle| self.obstacles.insert(damage.offsets.start, obstacle)).ok()
     }
 
@@ -268,7 +303,7 @@ impl Repair<'_> {
     }
 
     fn is_current(&self, segment: &Arc<Segment>) -> bool {
-        self.log.offsets().truncations == self.truncations && self.log.has_segment(segment)
+        self.log.offsets().truncations == self.truncations && self.log.segments().contains(segment)
     }
 
     fn note_repaired(&mut self, part: &Extent) {
@@ -278,14 +313,14 @@ impl Repair<'_> {
 
     fn note_error(&mut self, offsets: Range<i64>, error: &StorageError) {
         // More damage is no obstacle before the next attempt has looked at it.
-        if !(matches!(error, StorageError::Corrupt { .. }) && self.log.is_suspect()) {
+        if !(matches!(error, StorageError::Corrupt { .. }) && self.log.damage().is_suspect()) {
             self.note_obstacle(offsets, &format!("its repair has failed: {error}"));
         }
     }
 
     /// For all damage within `offsets` that has no obstacle yet.
     fn note_obstacle(&mut self, offsets: Range<i64>, reason: &str) {
-        let firsts = self.log.damage().into_iter().map(|range| range.offsets.start);
+        let firsts = self.log.damage().ranges().into_iter().map(|range| range.offsets.start);
         for first in firsts.filter(|first| offsets.contains(first)) {
             self.obstacles.entry(first).or_insert_with(|| Obstacle::temporary(reason));
         }

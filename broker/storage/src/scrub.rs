@@ -55,78 +55,76 @@ pub(crate) enum Medium {
     PageCache,
 }
 
-impl Log {
-    /// Checks the newest segment that begins before `offset`; `None` if there is none.
-    ///
-    /// # Errors
-    /// If the log is closed, a file cannot be opened, or `pace` interrupts.
-    pub fn scrub_before(
-        &self,
-        offset: i64,
-        pace: Pace<'_>,
-    ) -> Result<Option<CheckedSegment>, StorageError> {
-        loop {
-            let segments = self.segments().load_full();
-            let mut earlier = segments.iter().rev().filter(|found| found.base_offset() < offset);
-            let Some(segment) = earlier.find(|found| found.size() > 0).cloned() else {
-                return Ok(None);
-            };
-            drop(segments);
-            if let Some(checked) = self.check_segment(&segment, Medium::Device, pace)? {
-                return Ok(Some(checked));
-            }
-        }
-    }
-
-    /// `None` if the segment was truncated, repaired or removed meanwhile.
-    pub(crate) fn check_segment(
-        &self,
-        segment: &Arc<Segment>,
-        medium: Medium,
-        pace: Pace<'_>,
-    ) -> Result<Option<CheckedSegment>, StorageError> {
-        let version = || (segment.version(), self.offsets().truncations);
-        let before = self.writer().map(|_writer| version())?;
-        let scanned = self.scan(segment, medium, pace);
-        let _writer = self.writer()?;
-        if version() != before || !self.has_segment(segment) {
+/// Checks the newest segment that begins before `offset`; `None` if there is none.
+///
+/// # Errors
+/// If the log is closed, a file cannot be opened, or `pace` interrupts.
+pub fn scrub_before(
+    log: &Log,
+    offset: i64,
+    pace: Pace<'_>,
+) -> Result<Option<CheckedSegment>, StorageError> {
+    loop {
+        let segments = log.segments().load_full();
+        let mut earlier = segments.iter().rev().filter(|found| found.base_offset() < offset);
+        let Some(segment) = earlier.find(|found| found.size() > 0).cloned() else {
             return Ok(None);
+        };
+        drop(segments);
+        if let Some(checked) = check_segment(log, &segment, Medium::Device, pace)? {
+            return Ok(Some(checked));
         }
-        let (findings, indexes) = scanned?;
-        let (log, file) = (self.topic_partition(), segment.file().path().display());
-        let known = segment.damage();
-        for found in findings.damage.iter().filter(|found| !known.contains(found)) {
-            let Extent { positions, offsets } = found;
-            error!(%log, %file, ?offsets, ?positions, "a segment is damaged");
-            segment.distrust();
-        }
-        let damaged_ranges = findings.damage.len();
-        segment.note_findings(findings);
-        let has_new_indexes = damaged_ranges == 0 && !indexes.has_passed();
-        if has_new_indexes {
-            info!(%log, %file, "rebuilding indexes that differ from their segment");
-            segment.rebuild_indexes(&indexes).map_err(|error| self.failed(error))?;
-            self.cleaning().note_repair();
-        }
-        let (base_offset, size_bytes) = (segment.base_offset(), indexes.extent.size_bytes());
-        Ok(Some(CheckedSegment { base_offset, size_bytes, damaged_ranges, has_new_indexes }))
     }
+}
 
-    fn scan(
-        &self,
-        segment: &Segment,
-        medium: Medium,
-        pace: Pace<'_>,
-    ) -> Result<(Findings, IndexCheck), StorageError> {
-        let indexes = IndexCheck::begin(segment, self.config().index_interval_bytes, pace);
-        let mut indexes = indexes.map_err(segment.error("read the indexes of"))?;
-        // An append notes its epochs after its batches are in the segment.
-        let epochs = self.writer().map(|_writer| self.epochs().epochs())?;
-        let device = DeviceFile::open(self.dir().file_system(), segment.file().path(), pace);
-        let device = device.map_err(segment.error("open"))?;
-        let file: &dyn ReadAt = if medium == Medium::Device { &device } else { segment.file() };
-        let extent = indexes.extent.clone();
-        let findings = find_damage(file, &extent, &epochs, &mut |batch| indexes.see(batch));
-        Ok((findings.map_err(segment.error("read"))?, indexes))
+/// `None` if the segment was truncated, repaired or removed meanwhile.
+pub(crate) fn check_segment(
+    log: &Log,
+    segment: &Arc<Segment>,
+    medium: Medium,
+    pace: Pace<'_>,
+) -> Result<Option<CheckedSegment>, StorageError> {
+    let version = || (segment.version(), log.offsets().truncations);
+    let before = log.writer().map(|_writer| version())?;
+    let scanned = scan(log, segment, medium, pace);
+    let _writer = log.writer()?;
+    if version() != before || !log.segments().contains(segment) {
+        return Ok(None);
     }
+    let (findings, indexes) = scanned?;
+    let (name, file) = (log.topic_partition(), segment.file().path().display());
+    let known = segment.damage();
+    for found in findings.damage.iter().filter(|found| !known.contains(found)) {
+        let Extent { positions, offsets } = found;
+        error!(log = %name, %file, ?offsets, ?positions, "a segment is damaged");
+        segment.distrust();
+    }
+    let damaged_ranges = findings.damage.len();
+    segment.note_findings(findings);
+    let has_new_indexes = damaged_ranges == 0 && !indexes.has_passed();
+    if has_new_indexes {
+        info!(log = %name, %file, "rebuilding indexes that differ from their segment");
+        segment.rebuild_indexes(&indexes).map_err(|error| log.failed(error))?;
+        log.cleaning().note_repair();
+    }
+    let (base_offset, size_bytes) = (segment.base_offset(), indexes.extent.size_bytes());
+    Ok(Some(CheckedSegment { base_offset, size_bytes, damaged_ranges, has_new_indexes }))
+}
+
+fn scan(
+    log: &Log,
+    segment: &Segment,
+    medium: Medium,
+    pace: Pace<'_>,
+) -> Result<(Findings, IndexCheck), StorageError> {
+    let indexes = IndexCheck::begin(segment, log.config().index_interval_bytes, pace);
+    let mut indexes = indexes.map_err(segment.error("read the indexes of"))?;
+    // An append notes its epochs after its batches are in the segment.
+    let epochs = log.writer().map(|_writer| log.epochs().epochs())?;
+    let device = DeviceFile::open(log.dir().file_system(), segment.file().path(), pace);
+    let device = device.map_err(segment.error("open"))?;
+    let file: &dyn ReadAt = if medium == Medium::Device { &device } else { segment.file() };
+    let extent = indexes.extent.clone();
+    let findings = find_damage(file, &extent, &epochs, &mut |batch| indexes.see(batch));
+    Ok((findings.map_err(segment.error("read"))?, indexes))
 }

@@ -167,7 +167,7 @@ impl ImpairmentWatch {
         let mut unreadable = BTreeMap::new();
         for partition in self.replicas.all() {
             let load_failure = partition.replica().load_failure();
-            if load_failure.is_some() || partition.log().local().is_damaged() {
+            if load_failure.is_some() || partition.log().local().damage().is_damaged() {
                 let replica = UnreadableReplica { topic_id: partition.topic_id(), load_failure };
                 unreadable.insert(partition.topic_partition().clone(), replica);
             }

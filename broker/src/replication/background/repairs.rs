@@ -20,7 +20,7 @@ use ottla_metadata::watcher::ImageHandle;
 use ottla_storage::log::Log;
 use ottla_storage::log::damage::{DamagedRange, Obstacle};
 use ottla_storage::log_manager::LogManager;
-use ottla_storage::repair::{CopiedBatches, WantedBatches};
+use ottla_storage::repair::{CopiedBatches, WantedBatches, repair_log};
 use tokio::runtime::Handle;
 use tokio::time::MissedTickBehavior;
 use tracing::warn;
@@ -42,14 +42,14 @@ pub(crate) async fn await_copies(
     logs: &LogManager,
     client: &Client,
 ) -> Result<(), CoordinationClientError> {
-    for log in logs.logs().into_iter().filter(|log| log.has_repairable_loss()) {
+    for log in logs.logs().into_iter().filter(|log| log.damage().has_repairable_loss()) {
         let name = log.topic_partition();
         let found = client.get(&TopicAssignment::path(&name.topic)).await?;
         let topic = found.and_then(|(data, _)| TopicAssignment::decode(&data).ok());
         let topic = topic.filter(|topic| Some(topic.topic_id) == log.topic_id());
         let number = usize::try_from(name.partition).unwrap_or(usize::MAX);
         if topic.and_then(|topic| Some(topic.partitions.get(number)?.replicas.len())) > Some(1) {
-            log.await_repair();
+            log.damage().await_repair();
         }
     }
     Ok(())
@@ -65,12 +65,12 @@ pub(crate) fn damage_of(logs: &LogManager, name: &TopicPartition) -> Vec<DamageR
         is_beyond_repair: obstacle.as_ref().is_some_and(|obstacle| obstacle.lost_until.is_some()),
         obstacle: obstacle.map(|obstacle| obstacle.reason),
     };
-    logs.any_log(name).into_iter().flat_map(|log| log.damage()).map(report).collect()
+    logs.any_log(name).into_iter().flat_map(|log| log.damage().ranges()).map(report).collect()
 }
 
 /// Whether the log has damage, or may have, at which no repair has failed yet.
 pub(super) fn has_new_damage(log: &Log) -> bool {
-    log.is_suspect() || log.damage().iter().any(|range| range.obstacle.is_none())
+    log.damage().is_suspect() || log.damage().ranges().iter().any(|range| range.obstacle.is_none())
 }
 
 /// The last repair of a replica.
@@ -136,7 +136,7 @@ impl Repairs {
         let mut due = self.replicas.all();
         due.retain(|partition| {
             let (log, name) = (partition.log().local(), partition.topic_partition());
-            log.needs_repair()
+            log.damage().needs_repair()
                 && !partition.log().is_stalled()
                 && attempts.get(name).is_none_or(|last| last.is_due(has_new_damage(&log)))
         });
@@ -165,10 +165,10 @@ impl Repairs {
             std::thread::sleep(log.dir().client_delay().pause_after_read(step, Instant::now()));
             !self.shutdown.is_stopping()
         };
-        let before = log.damage();
-        self.metrics.repaired_ranges.add(log.repair(&source, &pace, wall_time_ms()) as u64);
+        let before = log.damage().ranges();
+        self.metrics.repaired_ranges.add(repair_log(&log, &source, &pace, wall_time_ms()) as u64);
         let is_news = |range: &DamagedRange| range.obstacle.is_some() && !before.contains(range);
-        if let Some(range) = log.damage().into_iter().find(is_news) {
+        if let Some(range) = log.damage().ranges().into_iter().find(is_news) {
             warn!("{} {range}", partition.topic_partition());
         }
     }

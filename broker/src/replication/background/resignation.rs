@@ -106,9 +106,9 @@ impl KeptLogs {
             log: log.clone(),
             topic_id: log.topic_id(),
             was_clean: log.dir().was_clean(),
-            is_incomplete: !log.missing_offsets().is_empty(),
-            has_gaps: log.missing_offsets().iter().any(|range| range.first < range.next),
-            has_lost_all: log.has_lost_all(),
+            is_incomplete: !log.damage().missing_offsets().is_empty(),
+            has_gaps: log.damage().missing_offsets().iter().any(|range| range.first < range.next),
+            has_lost_all: log.damage().has_lost_all(),
             leader_epoch: log.latest_leader_epoch(),
         };
         let is_safe = |dir: &Arc<LogDir>| dir.was_clean() || dir.generation().is_same_boot();
@@ -277,7 +277,7 @@ impl Resignation {
         }
         if image.remote.owner.is_some() {
             let may_lack_end = |name: &TopicPartition| {
-                let missing = kept.logs.get(name).map(|kept| kept.log.missing_offsets());
+                let missing = kept.logs.get(name).map(|kept| kept.log.damage().missing_offsets());
                 kept.is_in(name, &outdated)
                     || missing.iter().flatten().any(|range| range.first == range.next)
             };
@@ -433,7 +433,9 @@ impl Resignation {
             let members = state.map(|state| [state.isr, state.elr].concat()).unwrap_or_default();
             let is_only_copy = members.is_empty() && !kept.has_lost_all;
             if is_only_copy || members.contains(&self.broker_id) {
-                for range in log.missing_offsets().iter().filter(|range| range.first < range.next) {
+                for range in
+                    log.damage().missing_offsets().iter().filter(|range| range.first < range.next)
+                {
                     error!(
                         partition = %name, first = range.first, last = range.next - 1,
                         "records are missing and no other replica in sync has them: everything \
@@ -443,7 +445,7 @@ impl Resignation {
                 }
                 continue;
             }
-            let refetch = tokio::task::spawn_blocking(move || log.refetch_missing()).await;
+            let refetch = tokio::task::spawn_blocking(move || log.damage().refetch_missing()).await;
             if let Some(Err(error)) = panics::propagate(refetch) {
                 error!(partition = %name, %error, "the log lacks records and could not be cut");
             }

@@ -20,7 +20,7 @@ use ottla_storage::disk::client_delay::{JobStep, PAUSE_FACTOR};
 use ottla_storage::error::StorageError;
 use ottla_storage::log::Log;
 use ottla_storage::log_manager::LogManager;
-use ottla_storage::scrub::CheckedSegment;
+use ottla_storage::scrub::{CheckedSegment, scrub_before};
 use parking_lot::Mutex;
 
 use crate::metrics::Metrics;
@@ -60,7 +60,7 @@ impl Scrubber {
         });
     }
 
-    /// [`Log::scrub_before`] at the configured rate. `on_read` gets the size of each read.
+    /// [`scrub_before`] at the configured rate. `on_read` gets the size of each read.
     async fn check(
         self: &Arc<Self>,
         log: &Arc<Log>,
@@ -69,7 +69,7 @@ impl Scrubber {
     ) -> Result<Option<CheckedSegment>, StorageError> {
         let (scrubber, scrubbed) = (Arc::clone(self), Arc::clone(log));
         let checking = tasks::spawn_blocking(move || {
-            scrubbed.scrub_before(offset, &|step| {
+            scrub_before(&scrubbed, offset, &|step| {
                 on_read(step.bytes);
                 scrubber.metrics.scrubbed_bytes.add(step.bytes);
                 std::thread::sleep(scrubber.pause_after(scrubbed.dir(), step));

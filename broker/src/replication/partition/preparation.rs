@@ -60,7 +60,7 @@ impl Replica {
         let pointer = self.log.pointer().filter(|_| self.remote_part.attached().is_some());
         let Some(pointer) = pointer.filter(|_| state.cut.is_none()) else { return Ok(()) };
         let replaces_all =
-            log.has_lost_all() && pointer.has_records() && pointer.end_offset >= state.end;
+            log.damage().has_lost_all() && pointer.has_records() && pointer.end_offset >= state.end;
         if !replaces_all && !rules::bucket_wins(&pointer, &state, &self.log.tier().leader_epochs())
         {
             return Ok(());

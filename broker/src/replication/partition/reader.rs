@@ -191,7 +191,7 @@ impl Partition {
             Err(LogReadError::Storage(StorageError::Corrupt { .. })) => {
                 let is_client =
                     reader != Reader::Follower && matches!(purpose, ReadPurpose::Fetch(_));
-                let is_final = is_client && log.is_beyond_repair(offset);
+                let is_final = is_client && log.damage().is_beyond_repair(offset);
                 Err(if is_final { ErrorCode::CorruptMessage } else { ErrorCode::KafkaStorageError }
                     .into())
             }

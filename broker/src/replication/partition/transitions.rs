@@ -259,8 +259,8 @@ impl Partition {
             return Ok(());
         }
         let log = self.log().local();
-        if !log.missing_offsets().is_empty() {
-            log.refetch_missing()?;
+        if !log.damage().missing_offsets().is_empty() {
+            log.damage().refetch_missing()?;
         }
         if (log.local_start_offset()..=log.log_end_offset()).contains(&refill.from) {
             log.truncate_to(refill.from)?;

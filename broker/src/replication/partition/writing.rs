@@ -288,7 +288,7 @@ impl Partition {
     /// the log. The retention of a log that continues in the bucket is `tiering`'s.
     pub(crate) fn take_retention_role(&self) {
         let is_leader = self.is_leader();
-        self.log().note_start(is_leader);
+        self.log().retention().note_start(is_leader);
         self.log().local().set_follower(!is_leader || self.log().starts_in_bucket());
     }
 
@@ -296,8 +296,10 @@ impl Partition {
     pub(crate) fn apply_retention(&self, unwanted: Option<Unwanted>) -> u64 {
         self.take_retention_role();
         let before = self.log().log_start_offset();
-        let early_bytes =
-            self.log().delete_for_short_disk(unwanted.filter(|_| self.leads_for_sure()));
+        let early_bytes = self
+            .log()
+            .retention()
+            .delete_for_short_disk(unwanted.filter(|_| self.leads_for_sure()));
         self.replica.announce_start(before);
         early_bytes
     }

@@ -292,7 +292,7 @@ impl ImageApplier {
             // The state is older than the log. `log_audit` raises its leader epoch.
             return true;
         }
-        let missing = log.missing_offsets();
+        let missing = log.damage().missing_offsets();
         if !missing.is_empty() {
             // Before a loss that is only suspected is forgotten.
             partition.handover().note_damage(placed.leader_epoch);
@@ -323,7 +323,7 @@ impl ImageApplier {
             error!(partition = %partition.topic_partition(), %error, "cannot lead or follow");
         }
         if !missing.is_empty() && partition.is_leader() {
-            log.forget_doubts();
+            log.damage().forget_doubts();
         }
         // Nothing is committed until the leader has shown that it runs, by clearing the ELR.
         if placed.leader == Some(self.replicas.broker_id) && !placed.elr.is_empty() {
@@ -413,9 +413,9 @@ fn log_config_of(image: &MetadataImage, topic: &str, config: &TopicConfig) -> Ar
 fn cut(log: &Log, refetched: Refetch) -> Result<(), StorageError> {
     match refetched {
         Refetch::Nothing => Ok(()),
-        Refetch::FromFirstLoss => log.refetch_missing(),
+        Refetch::FromFirstLoss => log.damage().refetch_missing(),
         Refetch::Everything => {
-            log.refetch_missing()?;
+            log.damage().refetch_missing()?;
             log.truncate_fully_and_start_at(log.offsets().start)
         }
     }

@@ -78,7 +78,7 @@ impl<'a> ReplicaRemoval<'a> {
                 trusted_after.is_none_or(|zxid| placed.state_mzxid > zxid)
             };
             // Stands for a folder that was gone because its topic had been deleted.
-            let is_placeholder = || log.topic_id().is_none() && log.has_lost_all();
+            let is_placeholder = || log.topic_id().is_none() && log.damage().has_lost_all();
             // A discard would hang, and with it the partitions on the other disks.
             let is_stalled = log.dir().health().is_stalled();
             match (

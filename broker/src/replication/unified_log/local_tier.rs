@@ -30,7 +30,7 @@ impl<'a> LocalTier<'a> {
         let (last_stable_offset, offsets) = (log.last_stable_offset(), log.offsets());
         let uploaded =
             self.log.pointer().map_or(0, |pointer| pointer.end_offset).max(offsets.start);
-        let mut missing = log.missing_offsets();
+        let mut missing = log.damage().missing_offsets();
         missing.retain(|range| range.first < range.next);
         // The empty batches that stand for lost records must not reach the bucket.
         let gap = missing.iter().find(|range| range.next > uploaded).map(|range| range.first);
@@ -60,7 +60,7 @@ impl<'a> LocalTier<'a> {
 
     /// The first of the records that the log has lost, in a range that reaches beyond `offset`.
     pub(crate) fn first_lost_offset(&self, offset: i64) -> Option<i64> {
-        let mut missing = self.log.local().missing_offsets().into_iter();
+        let mut missing = self.log.local().damage().missing_offsets().into_iter();
         missing.find(|range| range.first.max(offset) < range.next).map(|range| range.first)
     }
 

@@ -80,11 +80,11 @@ impl UnifiedLog {
     }
 
     pub(crate) fn suspect_damage_at(&self, offset: i64) {
-        self.local().suspect_damage_at(offset);
+        self.local().damage().suspect_at(offset);
     }
 
     pub(crate) fn verify_reads_at(&self, offset: i64) {
-        self.local().verify_reads_at(offset);
+        self.local().damage().verify_reads_at(offset);
     }
 
     /// Readahead makes the next reads look cached, so the miss counts for the whole segment.
@@ -166,7 +166,7 @@ fn copy_in_order(
     if end.is_some_and(|end| end <= offsets.end) {
         return Ok(bytes);
     }
-    log.suspect_damage_at(offsets.start);
+    log.damage().suspect_at(offsets.start);
     let what = format!("the batches from offset {} on are out of order", offsets.start);
     Err(StorageError::Corrupt { path: log.folder().to_owned(), what })
 }

@@ -1,8 +1,12 @@
 //! What retention would delete of both tiers, what holds it back, and deletions for a short disk.
 
+mod start_history;
+
 use ottla_common::clock::{monotonic_ms, wall_time_ms};
 use ottla_retention::choice::{Cause, RetentionLimits, Span, Unwanted};
 use ottla_retention::holds::Holds;
+use ottla_retention::start_history::StartHistory;
+use parking_lot::Mutex;
 
 use super::UnifiedLog;
 
@@ -22,19 +26,34 @@ pub(crate) struct RemoteRisk {
     pub concerns_groups_before: i64,
 }
 
-/// Times are monotonic.
 #[derive(Default)]
 pub(super) struct RetentionState {
+    pressure: Mutex<Pressure>,
+    start_history: Mutex<StartHistory>,
+}
+
+/// What the bucket's retention and a short disk demand. Times are monotonic.
+#[derive(Default)]
+struct Pressure {
     remote_risk: RemoteRisk,
     evicts_until_ms: u64,
     /// The age of the last segment that went early, and when it is forgotten.
     early: Option<(i64, u64)>,
 }
 
-impl UnifiedLog {
+#[derive(Clone, Copy)]
+pub(crate) struct LogRetention<'a> {
+    log: &'a UnifiedLog,
+}
+
+impl<'a> LogRetention<'a> {
+    pub(super) fn of(log: &'a UnifiedLog) -> Self {
+        Self { log }
+    }
+
     /// The limits that a leader would apply now, to both tiers together.
-    pub(crate) fn retention_limits(&self) -> RetentionLimits {
-        let limits = self.local().retention_limits(self.logs.clock().is_trusted());
+    pub(crate) fn limits(&self) -> RetentionLimits {
+        let limits = self.log.local().retention_limits(self.log.logs.clock().is_trusted());
         RetentionLimits {
             min_age_ms: limits.min_age_ms.filter(|_| self.may_delete_early()),
             ..limits
@@ -43,32 +62,32 @@ impl UnifiedLog {
 
     /// A short disk evicts a tiered log instead.
     pub(crate) fn may_delete_early(&self) -> bool {
-        self.config().has_min_age() && !self.starts_in_bucket()
+        self.log.config().has_min_age() && !self.log.starts_in_bucket()
     }
 
     pub(crate) fn with_holds<T>(&self, act: impl FnOnce(&mut Holds) -> T) -> T {
-        act(&mut self.local().holds())
+        act(&mut self.log.local().holds())
     }
 
     /// The end of the records for which the groups in `retention.groups` matter now, if there are
     /// any. May wait for the disk.
     pub(crate) fn due_before(&self, is_leader: bool) -> Option<i64> {
         let offset = if is_leader {
-            let limits = self.retention_limits().concerning_groups();
+            let limits = self.limits().concerning_groups();
             self.estimate_start(limits, self.remote_risk().concerns_groups_before)
         } else {
-            self.beyond_min_age(self.local().retention_limits(true).without_groups())
+            self.beyond_min_age(self.log.local().retention_limits(true).without_groups())
                 .last()?
                 .end_offset
         };
-        (offset > self.log_start_offset()).then_some(offset)
+        (offset > self.log.log_start_offset()).then_some(offset)
     }
 
     /// The segments that a short disk may ask for. May wait for the disk.
     pub(crate) fn expendable(&self, is_leader: bool) -> Vec<Span> {
         // A follower's clock does no harm, since the leader decides by its own.
-        let is_clock_trusted = !is_leader || self.logs.clock().is_trusted();
-        self.beyond_min_age(self.local().retention_limits(is_clock_trusted))
+        let is_clock_trusted = !is_leader || self.log.logs.clock().is_trusted();
+        self.beyond_min_age(self.log.local().retention_limits(is_clock_trusted))
     }
 
     fn beyond_min_age(&self, limits: RetentionLimits) -> Vec<Span> {
@@ -76,7 +95,7 @@ impl UnifiedLog {
             return Vec::new();
         }
         let limits = limits.with_age_at_most(limits.min_age_ms);
-        let found = self.local().estimate_deletable(limits, self.logs.clock().time_ms());
+        let found = self.log.local().estimate_deletable(limits, self.log.logs.clock().time_ms());
         let span = |(span, cause): (Span, Cause)| match cause {
             // These go anyway, so they come first.
             Cause::BeforeStart | Cause::Size { .. } => Span { age_ms: i64::MAX, ..span },
@@ -87,56 +106,58 @@ impl UnifiedLog {
 
     /// Returns the bytes that went early. Waits for the disk.
     pub(in crate::replication) fn delete_for_short_disk(&self, unwanted: Option<Unwanted>) -> u64 {
-        let (log, now_ms) = (self.local(), wall_time_ms());
+        let (log, now_ms) = (self.log.local(), wall_time_ms());
         // The periodic retention reports a failure that lasts.
-        let deleted = log.delete_for_short_disk(now_ms, self.logs.clock().is_trusted(), unwanted);
+        let deleted =
+            log.delete_for_short_disk(now_ms, self.log.logs.clock().is_trusted(), unwanted);
         let mut early_bytes = 0;
         for (span, cause) in deleted.unwrap_or_default() {
             if matches!(cause, Cause::ShortDisk { .. }) {
                 early_bytes += span.bytes;
                 let memory_ms = span.age_ms.unsigned_abs().max(EARLY_MEMORY_MIN_MS);
-                self.retention.lock().early = Some((span.age_ms, monotonic_ms() + memory_ms));
+                self.log.retention.pressure.lock().early =
+                    Some((span.age_ms, monotonic_ms() + memory_ms));
             }
         }
         early_bytes
     }
 
     /// The age at which a short disk has recently deleted records.
-    pub(super) fn early_age_ms(&self) -> Option<i64> {
-        let (age_ms, until_ms) = self.retention.lock().early?;
-        let min_age_ms = self.retention_limits().min_age_ms?;
+    fn early_age_ms(&self) -> Option<i64> {
+        let (age_ms, until_ms) = self.log.retention.pressure.lock().early?;
+        let min_age_ms = self.limits().min_age_ms?;
         (monotonic_ms() < until_ms).then_some(age_ms.max(min_age_ms))
     }
 
     /// Of the first record on disk that has one. Waits for the disk.
     pub(crate) fn first_timestamp_ms(&self) -> Option<i64> {
-        Some(self.local().offset_for_timestamp(0).ok()??.timestamp)
+        Some(self.log.local().offset_for_timestamp(0).ok()??.timestamp)
     }
 
     pub(crate) fn request_eviction(&self) {
-        self.retention.lock().evicts_until_ms = monotonic_ms() + EVICTION_MS;
+        self.log.retention.pressure.lock().evicts_until_ms = monotonic_ms() + EVICTION_MS;
     }
 
     pub(crate) fn is_eviction_requested(&self) -> bool {
-        monotonic_ms() < self.retention.lock().evicts_until_ms
+        monotonic_ms() < self.log.retention.pressure.lock().evicts_until_ms
     }
 
     pub(crate) fn set_remote_risk(&self, risk: RemoteRisk) {
-        self.retention.lock().remote_risk = risk;
+        self.log.retention.pressure.lock().remote_risk = risk;
     }
 
-    pub(super) fn remote_risk(&self) -> RemoteRisk {
-        self.retention.lock().remote_risk
+    fn remote_risk(&self) -> RemoteRisk {
+        self.log.retention.pressure.lock().remote_risk
     }
 
     /// Where the log would start with limits by which the bucket would start at `remote_start`.
-    pub(super) fn estimate_start(&self, limits: RetentionLimits, remote_start: i64) -> i64 {
-        let log = self.local();
+    fn estimate_start(&self, limits: RetentionLimits, remote_start: i64) -> i64 {
+        let log = self.log.local();
         // Retention deletes from the start, so it reaches the disk only after the bucket.
-        if self.has_remote_part() && remote_start < log.local_start_offset() {
+        if self.log.has_remote_part() && remote_start < log.local_start_offset() {
             return remote_start;
         }
         let local_start = log.estimate_start_within(limits, wall_time_ms());
-        if self.starts_in_bucket() { local_start.max(remote_start) } else { local_start }
+        if self.log.starts_in_bucket() { local_start.max(remote_start) } else { local_start }
     }
 }

@@ -191,7 +191,7 @@ impl Pass<'_> {
         cleanable: &Cleanable,
         config: &CleanerConfig,
     ) -> Result<Cleaned, CleanError> {
-        if self.log.cleaning().is_being_repaired() || self.log.is_damaged() {
+        if self.log.cleaning().is_being_repaired() || self.log.damage().is_damaged() {
             return Err(CleanError::Overtaken);
         }
         self.secure(cleanable.first_uncleanable_offset)?;

@@ -243,7 +243,7 @@ impl Shared {
     fn due_part(&self, log: &Log, end_offset: i64, now_ms: i64) -> Option<Cleanable> {
         let config = log.config();
         // Tombstones must stay while the values that they delete are in the bucket.
-        let compacts = config.cleanup_compact && !log.is_evicted() && !log.needs_repair();
+        let compacts = config.cleanup_compact && !log.is_evicted() && !log.damage().needs_repair();
         if !compacts || !log.cleaning().is_available(self.clock.monotonic_ms()) {
             return None;
         }

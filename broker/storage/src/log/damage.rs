@@ -1,14 +1,19 @@
-//! The damage of a log, as the broker sees and reports it.
+//! The damage of a log, as the broker sees and reports it. The head of [`log`](super) defines the
+//! words for its kinds.
+
+mod losses;
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
 use std::path::PathBuf;
-use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use super::Log;
 use super::segments::segments_from;
-use crate::segment::Segment;
+use crate::formats::checkpoints::OffsetRange;
+use losses::Losses;
 
 /// Why a repair has failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,23 +46,48 @@ impl fmt::Display for DamagedRange {
     }
 }
 
-impl Log {
+/// What a log knows of its damage, besides the findings that each segment keeps.
+#[derive(Debug)]
+pub(crate) struct DamageRecord {
+    losses: Losses,
+    /// Why the last repair has left damage, by its first offset.
+    obstacles: Mutex<BTreeMap<i64, Obstacle>>,
+}
+
+impl DamageRecord {
+    pub(crate) fn new(missing: Vec<OffsetRange>, repairable: Vec<OffsetRange>) -> Self {
+        Self { losses: Losses::new(missing, repairable), obstacles: Mutex::default() }
+    }
+}
+
+#[derive(Clone, Copy)]
+pub struct LogDamage<'a> {
+    log: &'a Log,
+}
+
+impl<'a> LogDamage<'a> {
+    pub(super) fn of(log: &'a Log) -> Self {
+        Self { log }
+    }
+
     pub fn is_damaged(&self) -> bool {
-        self.is_awaiting_repair() || self.segments.load().iter().any(|segment| segment.is_damaged())
+        self.is_awaiting_repair()
+            || self.log.segments.load().iter().any(|segment| segment.is_damaged())
     }
 
     /// Whether a read has failed that no check has explained yet.
     pub fn is_suspect(&self) -> bool {
-        self.segments.load().iter().any(|segment| segment.is_suspect())
+        self.log.segments.load().iter().any(|segment| segment.is_suspect())
     }
 
     pub fn needs_repair(&self) -> bool {
         self.is_damaged() || self.is_suspect() || self.has_repairable_loss()
     }
 
-    /// In order.
-    pub fn damage(&self) -> Vec<DamagedRange> {
-        let (segments, obstacles) = (self.segments.load(), self.obstacles.lock().clone());
+    /// The damaged and the awaited ranges, in order.
+    pub fn ranges(&self) -> Vec<DamagedRange> {
+        let (segments, obstacles) =
+            (self.log.segments.load(), self.log.damage.obstacles.lock().clone());
         let known = segments.iter().flat_map(|segment| segment.damage()).map(|known| known.offsets);
         let awaited = self.awaited_offsets().into_iter().map(|range| range.first..range.next);
         let describe = |offsets: Range<i64>| {
@@ -71,40 +101,27 @@ impl Log {
 
     /// Whether the offset is in damage that no other replica can make up for.
     pub fn is_beyond_repair(&self, offset: i64) -> bool {
-        let damaged = self.damage().into_iter().find(|range| range.offsets.contains(&offset));
+        let damaged = self.ranges().into_iter().find(|range| range.offsets.contains(&offset));
         damaged
             .and_then(|range| range.obstacle)
             .is_some_and(|obstacle| obstacle.lost_until.is_some())
     }
 
     pub(crate) fn set_obstacles(&self, obstacles: BTreeMap<i64, Obstacle>) {
-        *self.obstacles.lock() = obstacles;
+        *self.log.damage.obstacles.lock() = obstacles;
     }
 
     /// Has the next repair check the segment of this offset.
-    pub fn suspect_damage_at(&self, offset: i64) {
-        if let Some(segment) = self.segment_with(offset) {
+    pub fn suspect_at(&self, offset: i64) {
+        if let Some(segment) = self.log.segments.find(offset) {
             segment.suspect();
         }
     }
 
     /// Has all further reads verify what the segment of this offset holds now.
     pub fn verify_reads_at(&self, offset: i64) {
-        if let Some(segment) = self.segment_with(offset) {
+        if let Some(segment) = self.log.segments.find(offset) {
             segment.distrust();
         }
-    }
-
-    /// The segment from which a read at this offset is served.
-    pub(crate) fn segment_with(&self, offset: i64) -> Option<Arc<Segment>> {
-        let segments = self.segments.load();
-        segments_from(&segments, offset).iter().find(|found| found.end_offset() > offset).cloned()
-    }
-
-    /// The answer holds for as long as the caller has the writer's lock.
-    pub(crate) fn has_segment(&self, segment: &Arc<Segment>) -> bool {
-        let segments = self.segments.load();
-        let found = segments_from(&segments, segment.base_offset()).first();
-        found.is_some_and(|found| Arc::ptr_eq(found, segment))
     }
 }

@@ -50,6 +50,19 @@ impl SegmentList {
         active.clone()
     }
 
+    /// The segment from which a read at this offset is served.
+    pub(crate) fn find(&self, offset: i64) -> Option<Arc<Segment>> {
+        let segments = self.load();
+        segments_from(&segments, offset).iter().find(|found| found.end_offset() > offset).cloned()
+    }
+
+    /// The answer holds for as long as the caller has the writer's lock.
+    pub(crate) fn contains(&self, segment: &Arc<Segment>) -> bool {
+        let segments = self.load();
+        let found = segments_from(&segments, segment.base_offset()).first();
+        found.is_some_and(|found| Arc::ptr_eq(found, segment))
+    }
+
     pub(crate) fn size_bytes(&self) -> u64 {
         self.load().iter().map(|segment| segment.size()).sum()
     }

@@ -193,7 +193,7 @@ impl Log {
         {
             let mut writer = self.writer()?;
             writer.reset(offset)?;
-            self.losses.clear_missing();
+            self.damage().clear_missing();
             self.epochs.assign(last_epoch, offset);
             if producers.0.entries().is_empty() {
                 return Ok(());

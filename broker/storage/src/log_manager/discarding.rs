@@ -285,7 +285,7 @@ impl LogManager {
         }
         // Discards the log of another topic, and leaves an empty one.
         let log = self.open_or_create(name, topic.id, topic.config.clone(), now_ms)?;
-        if log.log_end_offset() > 0 && !log.has_lost_all() {
+        if log.log_end_offset() > 0 && !log.damage().has_lost_all() {
             return Ok(false);
         }
         self.discard_logs(&[log], &Reason::Empty).map(|()| true)
@@ -297,7 +297,7 @@ fn closed(log: &Log) -> ClosedLog {
     ClosedLog {
         folder: log.folder().to_owned(),
         topic_id: log.topic_id(),
-        has_records: offsets.start < offsets.end && !log.has_lost_all(),
+        has_records: offsets.start < offsets.end && !log.damage().has_lost_all(),
         kept: TrashedLog {
             name: log.topic_partition().clone(),
             start_offset: offsets.start,
@@ -305,7 +305,7 @@ fn closed(log: &Log) -> ClosedLog {
             recovery_point: offsets.recovery_point,
             end_offset: offsets.end,
             bytes: log.size_bytes(),
-            is_whole: log.missing_offsets().is_empty() && !log.is_damaged(),
+            is_whole: log.damage().missing_offsets().is_empty() && !log.damage().is_damaged(),
         },
     }
 }

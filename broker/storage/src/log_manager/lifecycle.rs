@@ -213,7 +213,8 @@ impl LogManager {
     /// Takes a log out of service whose topic is unknown, and keeps its files. Returns whether
     /// there was a log.
     pub fn set_stray(&self, topic_partition: &TopicPartition) -> Result<bool, StorageError> {
-        let is_placeholder = |log: Arc<Log>| log.topic_id().is_none() && log.has_lost_all();
+        let is_placeholder =
+            |log: Arc<Log>| log.topic_id().is_none() && log.damage().has_lost_all();
         if self.any_log(topic_partition).is_some_and(is_placeholder) {
             // It only stands for a folder that was gone because the topic had been deleted.
             let names = std::slice::from_ref(topic_partition);

@@ -36,7 +36,7 @@ impl Log {
         }
         // The original is deleted in the end, so no damage may pass.
         let upper_bound = source.log_end_offset();
-        source.verify_reads_at(offset);
+        source.damage().verify_reads_at(offset);
         let read =
             source.read(LogReadRequest { offset, max_bytes, min_one_batch: true, upper_bound });
         let region = match read {

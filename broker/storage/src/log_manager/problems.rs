@@ -25,12 +25,16 @@ impl LogManager {
             uncreated.map(|(name, why)| format!("{name} is offline on this broker: {why}"));
         problems.extend(first_few(uncreated));
         problems.extend(first_few(logs.online.iter().filter_map(|(name, log)| {
-            let damage = log.damage();
+            let damage = log.damage().ranges();
             let more = if damage.len() > 1 { " (it has more damage)" } else { "" };
             Some(format!("{name} {}{more}", damage.first()?))
         })));
         problems.extend(first_few(logs.online.iter().filter_map(|(name, log)| {
-            let lost = log.missing_offsets().into_iter().find(|range| range.first < range.next)?;
+            let lost = log
+                .damage()
+                .missing_offsets()
+                .into_iter()
+                .find(|range| range.first < range.next)?;
             Some(format!(
                 "{name} has lost the records at offsets {} to {}",
                 lost.first,
@@ -46,7 +50,7 @@ impl LogManager {
     /// The logs that could not be opened or created, or that are damaged.
     pub fn unusable(&self) -> Vec<TopicPartition> {
         let logs = self.logs.read();
-        let unreadable = logs.online.iter().filter(|(_, log)| log.is_damaged());
+        let unreadable = logs.online.iter().filter(|(_, log)| log.damage().is_damaged());
         let unopened = logs.damaged.keys().chain(logs.uncreated.keys());
         unopened.chain(unreadable.map(|(name, _)| name)).cloned().collect()
     }

@@ -22,7 +22,7 @@ use crate::formats::checkpoints::{
     DAMAGED_OFFSETS_FILE, MISSING_OFFSETS_FILE, OffsetRange, write_ranges,
 };
 use crate::formats::leader_epochs::LeaderEpochs;
-use crate::log::losses::placeholder;
+use crate::log::placeholders::placeholder;
 use crate::log::temporary_files::FolderContents;
 use crate::segment::batch_scan::{BatchScan, ScannedBatch};
 use crate::segment::verification::find_intact;

@@ -13,7 +13,7 @@ use super::{Recovery, unless_full};
 use crate::disk::files::Syncing;
 use crate::formats::checkpoints::OffsetRange;
 use crate::formats::leader_epochs::LeaderEpochs;
-use crate::log::losses::is_placeholder;
+use crate::log::placeholders::is_placeholder;
 use crate::log::producers::{ProducerState, SnapshotFiles};
 use crate::segment::batch_scan::{BatchScan, SEQUENTIAL_PIECE_BYTES, ScanError, ScannedBatch};
 

@@ -9,7 +9,7 @@ use super::CopySource;
 use crate::error::StorageError;
 use crate::log::Log;
 use crate::log::damage::Obstacle;
-use crate::log::losses::{is_placeholder, placeholder};
+use crate::log::placeholders::{is_placeholder, placeholder};
 use crate::log::reader::{self, LogReadRequest, aborted_entries};
 use crate::segment::aborted_index::AbortedEntry;
 use crate::segment::damage::Extent;
@@ -60,117 +60,112 @@ impl Patch {
     }
 }
 
-impl Log {
-    /// The first of the wanted batches, verified. Damage elsewhere in this log does not matter.
-    pub fn copy_for_repair(&self, wanted: &WantedBatches) -> Result<CopiedBatches, CopyRefusal> {
-        self.check_usable()?;
-        let (segments, offsets) = (self.segments().load_full(), self.offsets());
-        let Range { start: offset, end } = wanted.offsets;
-        if offset < offsets.start || end > offsets.end {
-            return Err(CopyRefusal::Absent);
-        }
-        let mut lost = self.missing_offsets().into_iter();
-        let lost = lost.find(|range| range.first.max(offset) < range.next);
-        let upper_bound = lost.map_or(end, |range| range.first.min(end));
-        if let Some(lost) = lost.filter(|range| range.first <= offset) {
-            return Err(CopyRefusal::Damaged { end_offset: lost.next });
-        }
-        let stable_end = if self.is_awaiting_repair() { 0 } else { self.last_stable_offset() };
-        self.verify_reads_at(offset);
-        let request =
-            LogReadRequest { offset, max_bytes: COPY_BYTES, min_one_batch: true, upper_bound };
-        let read = |request| reader::read(&segments, &|| self.epochs().epochs(), 0, request);
-        let first_only = LogReadRequest { max_bytes: 0, upper_bound: offsets.end, ..request };
-        // Without a batch before the bound, the one that crosses it may be a placeholder.
-        let found = read(request)
-            .and_then(|all| if all.region.is_some() { Ok(all) } else { read(first_only) });
-        let found = found.map_err(|error| {
-            let mut damage = segments.iter().flat_map(|segment| segment.damage());
-            let known = damage.find(|known| known.offsets.contains(&offset));
-            known.map_or(error.into(), |known| CopyRefusal::Damaged {
-                end_offset: known.offsets.end,
-            })
-        })?;
-        let bytes = found.region.as_ref().map(|region| self.copy_region(region)).transpose()?;
-        let mut end_offset =
-            bytes.as_ref().map_or(upper_bound, |_| found.next_offset.min(upper_bound));
-        let (mut bytes, mut size, mut aborted) = (bytes.unwrap_or_default(), 0, Vec::new());
-        let (entries, mut is_undecided) = (aborted_entries(&segments, offset, end), false);
-        for RecordBatch { header, .. } in batches(bytes.clone()).flatten() {
-            if is_placeholder(&header) && header.base_offset <= offset {
-                return Err(CopyRefusal::Damaged { end_offset: header.next_offset() });
-            }
-            if is_placeholder(&header) || header.base_offset >= end_offset {
-                end_offset = end_offset.min(header.base_offset);
-                break;
-            }
-            size += header.size_bytes();
-            is_undecided |= header.is_transactional()
-                && (stable_end..wanted.decided_offset).contains(&header.base_offset);
-            aborted.extend(is_aborted(&header, &entries).then_some(header.base_offset));
-        }
-        bytes.truncate(size);
-        let is_same = end_offset == end && size as u64 == wanted.size_bytes;
-        if is_undecided && !is_same {
-            return Err(CopyRefusal::Undecided);
-        }
-        Ok(CopiedBatches { batches: bytes, end_offset, aborted })
+/// The first of the wanted batches, verified. Damage elsewhere in this log does not matter.
+pub fn copy_for_repair(log: &Log, wanted: &WantedBatches) -> Result<CopiedBatches, CopyRefusal> {
+    log.check_usable()?;
+    let (segments, offsets) = (log.segments().load_full(), log.offsets());
+    let Range { start: offset, end } = wanted.offsets;
+    if offset < offsets.start || end > offsets.end {
+        return Err(CopyRefusal::Absent);
     }
+    let mut lost = log.damage().missing_offsets().into_iter();
+    let lost = lost.find(|range| range.first.max(offset) < range.next);
+    let upper_bound = lost.map_or(end, |range| range.first.min(end));
+    if let Some(lost) = lost.filter(|range| range.first <= offset) {
+        return Err(CopyRefusal::Damaged { end_offset: lost.next });
+    }
+    let stable_end = if log.damage().is_awaiting_repair() { 0 } else { log.last_stable_offset() };
+    log.damage().verify_reads_at(offset);
+    let request =
+        LogReadRequest { offset, max_bytes: COPY_BYTES, min_one_batch: true, upper_bound };
+    let read = |request| reader::read(&segments, &|| log.epochs().epochs(), 0, request);
+    let first_only = LogReadRequest { max_bytes: 0, upper_bound: offsets.end, ..request };
+    // Without a batch before the bound, the one that crosses it may be a placeholder.
+    let found =
+        read(request).and_then(|all| if all.region.is_some() { Ok(all) } else { read(first_only) });
+    let found = found.map_err(|error| {
+        let mut damage = segments.iter().flat_map(|segment| segment.damage());
+        let known = damage.find(|known| known.offsets.contains(&offset));
+        known.map_or(error.into(), |known| CopyRefusal::Damaged { end_offset: known.offsets.end })
+    })?;
+    let bytes = found.region.as_ref().map(|region| log.copy_region(region)).transpose()?;
+    let mut end_offset = bytes.as_ref().map_or(upper_bound, |_| found.next_offset.min(upper_bound));
+    let (mut bytes, mut size, mut aborted) = (bytes.unwrap_or_default(), 0, Vec::new());
+    let (entries, mut is_undecided) = (aborted_entries(&segments, offset, end), false);
+    for RecordBatch { header, .. } in batches(bytes.clone()).flatten() {
+        if is_placeholder(&header) && header.base_offset <= offset {
+            return Err(CopyRefusal::Damaged { end_offset: header.next_offset() });
+        }
+        if is_placeholder(&header) || header.base_offset >= end_offset {
+            end_offset = end_offset.min(header.base_offset);
+            break;
+        }
+        size += header.size_bytes();
+        is_undecided |= header.is_transactional()
+            && (stable_end..wanted.decided_offset).contains(&header.base_offset);
+        aborted.extend(is_aborted(&header, &entries).then_some(header.base_offset));
+    }
+    bytes.truncate(size);
+    let is_same = end_offset == end && size as u64 == wanted.size_bytes;
+    if is_undecided && !is_same {
+        return Err(CopyRefusal::Undecided);
+    }
+    Ok(CopiedBatches { batches: bytes, end_offset, aborted })
+}
 
-    pub(super) fn may_have_gaps(&self) -> bool {
-        self.config().cleanup_compact || self.offsets().expired > 0 || self.offsets().cleaned > 0
-    }
+pub(super) fn may_have_gaps(log: &Log) -> bool {
+    log.config().cleanup_compact || log.offsets().expired > 0 || log.offsets().cleaned > 0
+}
 
-    /// The placeholder for the first of these offsets, if they were given up.
-    fn given_up(&self, offsets: &Range<i64>) -> Option<Patch> {
-        let mut lost =
-            self.missing_offsets().into_iter().filter(|lost| lost.first == offsets.start);
-        let lost = lost.find(|lost| (lost.first + 1..=offsets.end).contains(&lost.next))?;
-        let batch = placeholder(lost, &self.epochs().epochs()).and_then(RecordBatch::parse_one);
-        Some(Patch { batches: vec![batch.ok()?], end_offset: lost.next })
-    }
+/// The placeholder for the first of these offsets, if they were given up.
+fn given_up(log: &Log, offsets: &Range<i64>) -> Option<Patch> {
+    let mut lost =
+        log.damage().missing_offsets().into_iter().filter(|lost| lost.first == offsets.start);
+    let lost = lost.find(|lost| (lost.first + 1..=offsets.end).contains(&lost.next))?;
+    let batch = placeholder(lost, &log.epochs().epochs()).and_then(RecordBatch::parse_one);
+    Some(Patch { batches: vec![batch.ok()?], end_offset: lost.next })
+}
 
-    /// The first batches for a damaged part. Records before the log's start need no copy, and
-    /// those that were given up get a placeholder.
-    pub(super) fn fetch_patch(
-        &self,
-        damage: &Extent,
-        source: CopySource<'_>,
-    ) -> Result<Patch, Obstacle> {
-        let offsets = damage.offsets.start.max(self.local_start_offset())..damage.offsets.end;
-        if offsets.is_empty() {
-            return Ok(Patch { batches: Vec::new(), end_offset: offsets.end });
+/// The first batches for a damaged part. Records before the log's start need no copy, and
+/// those that were given up get a placeholder.
+pub(super) fn fetch_patch(
+    log: &Log,
+    damage: &Extent,
+    source: CopySource<'_>,
+) -> Result<Patch, Obstacle> {
+    let offsets = damage.offsets.start.max(log.local_start_offset())..damage.offsets.end;
+    if offsets.is_empty() {
+        return Ok(Patch { batches: Vec::new(), end_offset: offsets.end });
+    }
+    let mut awaited = log.damage().awaited_offsets().into_iter();
+    let is_placeholder =
+        awaited.any(|range| range.first < offsets.end && offsets.start < range.next);
+    // After a placeholder, the aborted transactions are worked out from the batches again.
+    let decided_offset =
+        if may_have_gaps(log) && !is_placeholder { log.last_stable_offset() } else { 0 };
+    let (Range { start, end }, size_bytes) = (offsets.clone(), damage.size_bytes());
+    let copy = match source(&WantedBatches { offsets, size_bytes, decided_offset }) {
+        Err(obstacle) if obstacle.lost_until.is_some() => {
+            return given_up(log, &damage.offsets).ok_or(obstacle);
         }
-        let mut awaited = self.awaited_offsets().into_iter();
-        let is_placeholder =
-            awaited.any(|range| range.first < offsets.end && offsets.start < range.next);
-        // After a placeholder, the aborted transactions are worked out from the batches again.
-        let decided_offset =
-            if self.may_have_gaps() && !is_placeholder { self.last_stable_offset() } else { 0 };
-        let (Range { start, end }, size_bytes) = (offsets.clone(), damage.size_bytes());
-        let copy = match source(&WantedBatches { offsets, size_bytes, decided_offset }) {
-            Err(obstacle) if obstacle.lost_until.is_some() => {
-                return self.given_up(&damage.offsets).ok_or(obstacle);
-            }
-            copied => copied?,
-        };
-        // The empty batch that ends a rewritten segment has the last offset of a removed batch.
-        let next = self.segment_with(end).and_then(|segment| segment.find_batch(end).ok()?);
-        let removed_end = next.filter(|next| next.header.records_count == 0).map(|_| end + 1);
-        let checked = checked(&copy, damage.offsets.start, removed_end);
-        let checked = checked.filter(|_| (start + 1..=end).contains(&copy.end_offset));
-        let mut batches =
-            checked.ok_or_else(|| Obstacle::temporary("another replica's batches do not fit"))?;
-        // Compaction may have removed aborted batches here with their index entry, without which
-        // they would pass for committed.
-        let own = aborted_entries(&self.segments().load(), start, end);
-        batches.retain(|RecordBatch { header, .. }| {
-            header.base_offset >= decided_offset
-                || !copy.aborted.contains(&header.base_offset)
-                || is_aborted(header, &own)
-        });
-        Ok(Patch { batches, end_offset: copy.end_offset })
-    }
+        copied => copied?,
+    };
+    // The empty batch that ends a rewritten segment has the last offset of a removed batch.
+    let next = log.segments().find(end).and_then(|segment| segment.find_batch(end).ok()?);
+    let removed_end = next.filter(|next| next.header.records_count == 0).map(|_| end + 1);
+    let checked = checked(&copy, damage.offsets.start, removed_end);
+    let checked = checked.filter(|_| (start + 1..=end).contains(&copy.end_offset));
+    let mut batches =
+        checked.ok_or_else(|| Obstacle::temporary("another replica's batches do not fit"))?;
+    // Compaction may have removed aborted batches here with their index entry, without which
+    // they would pass for committed.
+    let own = aborted_entries(&log.segments().load(), start, end);
+    batches.retain(|RecordBatch { header, .. }| {
+        header.base_offset >= decided_offset
+            || !copy.aborted.contains(&header.base_offset)
+            || is_aborted(header, &own)
+    });
+    Ok(Patch { batches, end_offset: copy.end_offset })
 }
 
 /// `None` unless all batches are intact and in order from `offset` on. One that ends at

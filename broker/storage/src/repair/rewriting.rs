@@ -9,12 +9,13 @@ use ottla_protocol::record_batch::{RecordBatch, TimestampType};
 use ottla_protocol::records::BatchOptions;
 
 use super::Repair;
+use super::copies::may_have_gaps;
 use crate::cleaner::batch_writer::BatchWriter;
 use crate::cleaner::progress;
 use crate::disk::files::ReadAt as _;
 use crate::error::StorageError;
 use crate::formats::checkpoints::OffsetRange;
-use crate::log::losses::empty_batch;
+use crate::log::placeholders::empty_batch;
 use crate::log::writer::ReplacedSegments;
 use crate::segment::Segment;
 use crate::segment::batch_scan::{BatchScan, ScanError};
@@ -133,7 +134,7 @@ impl Repair<'_> {
         for damage in segment.damage() {
             self.keep_in_trash(segment, &damage)?;
         }
-        if let Some(first) = parts.first().filter(|_| self.log.may_have_gaps()) {
+        if let Some(first) = parts.first().filter(|_| may_have_gaps(self.log)) {
             // The copy may have values whose tombstones would otherwise expire before them.
             self.log.lower_cleaned(first.offsets.start);
             progress::write_cleaner_offsets(&[self.log])?;

@@ -139,7 +139,7 @@ fn check(is_clean: bool, file: &Path, accident: Accident) {
         let manager = open(dir.path());
         let log =
             manager.log(&name()).unwrap_or_else(|| panic!("{case}: {:?}", manager.problems()));
-        let missing = log.missing_offsets();
+        let missing = log.damage().missing_offsets();
         if file.extension().is_some_and(|extension| extension == "log") {
             let is_named = |offset| missing.iter().any(|it| (it.first..it.next).contains(offset));
             let found = offsets_of(&log);

@@ -14,7 +14,7 @@ fn killed(recovery_point: i64) -> OpenOptions {
 }
 
 pub(super) fn missing(log: &Log) -> Vec<(i64, i64)> {
-    log.missing_offsets().iter().map(|range| (range.first, range.next)).collect()
+    log.damage().missing_offsets().iter().map(|range| (range.first, range.next)).collect()
 }
 
 /// Opens the log twice: both find the same, and the log continues at `end`.
@@ -118,9 +118,9 @@ fn missing_records_are_fetched_again_and_later_ones_go_to_the_trash() {
     flip(&fixture.path("00000000000000000012.log"), size + 100);
     let log = fixture.try_open(killed(0)).unwrap();
     log.set_high_watermark(40);
-    log.refetch_missing().unwrap();
+    log.damage().refetch_missing().unwrap();
     assert_eq!((log.log_end_offset(), log.high_watermark()), (14, 14));
-    assert!(log.missing_offsets().is_empty());
+    assert!(log.damage().missing_offsets().is_empty());
     assert_eq!(offsets_of(&log), (0..14).collect::<Vec<_>>());
     let kept = |base_offset: i64| {
         let name = format!("{base_offset:020}.log.kept");
@@ -150,8 +150,8 @@ fn a_log_whose_folder_was_removed_continues_behind_its_old_end() {
     std::fs::remove_dir_all(dir.path().join("t-0")).unwrap();
     let manager = open();
     let log = manager.get_or_create(&name, id, Arc::default(), NOW_MS).unwrap();
-    assert_eq!(log.missing_offsets(), [OffsetRange { first: 0, next: 5 }]);
-    assert!(log.has_lost_all());
+    assert_eq!(log.damage().missing_offsets(), [OffsetRange { first: 0, next: 5 }]);
+    assert!(log.damage().has_lost_all());
     assert_eq!(append(&log, plain(1, NOW_MS)).unwrap().first_offset, 5);
     assert!(manager.delete(&name).unwrap());
     manager.close(2);

@@ -147,7 +147,7 @@ fn the_trash_does_not_hide_the_loss_of_a_later_log() {
     manager.checkpoint();
     drop((manager, log));
     std::fs::remove_dir_all(dir.path().join("t-0")).unwrap();
-    assert!(open(dir.path()).logs()[0].has_lost_all());
+    assert!(open(dir.path()).logs()[0].damage().has_lost_all());
 }
 
 #[test]

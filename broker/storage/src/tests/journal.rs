@@ -266,12 +266,16 @@ fn a_damaged_commit_costs_its_own_batches_and_every_log_knows() {
             [(0, 0)],
             "the commit may have had its batches"
         );
-        assert!(!broker.log(1).has_lost_all());
+        assert!(!broker.log(1).damage().has_lost_all());
         assert_eq!(std::fs::read(dir.path().join("journal.kept")).unwrap(), bytes);
-        broker.log(1).refetch_missing().unwrap();
+        broker.log(1).damage().refetch_missing().unwrap();
         drop(broker);
         assert!(
-            Journaled::open(dir.path(), FileSystem::real()).log(1).missing_offsets().is_empty()
+            Journaled::open(dir.path(), FileSystem::real())
+                .log(1)
+                .damage()
+                .missing_offsets()
+                .is_empty()
         );
     }
 }
@@ -280,7 +284,7 @@ fn a_damaged_commit_costs_its_own_batches_and_every_log_knows() {
 fn a_segment_that_is_gone_is_missed_if_the_journal_has_batches_of_it() {
     let dir = after_a_power_cut();
     std::fs::remove_dir_all(dir.path().join("t-0")).unwrap();
-    assert!(Journaled::open(dir.path(), FileSystem::real()).log(0).has_lost_all());
+    assert!(Journaled::open(dir.path(), FileSystem::real()).log(0).damage().has_lost_all());
 }
 
 #[test]

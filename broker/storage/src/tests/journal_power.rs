@@ -89,7 +89,7 @@ impl State {
             let is_written = expected.written.as_ref().is_none_or(|all| all.starts_with(&found));
             assert!(is_written, "t-{partition} has batches that it should not have before {step}");
             // Intact batches behind a hole leave a doubt, which is an empty range.
-            let missing = log.map(|log| log.missing_offsets()).unwrap_or_default();
+            let missing = log.map(|log| log.damage().missing_offsets()).unwrap_or_default();
             assert!(missing.iter().all(|it| it.first == it.next), "{missing:?} before {step}");
         }
     }

@@ -66,7 +66,7 @@ fn replay_creates_a_segment_whose_name_was_lost() {
     let faults = Arc::new(Faults::default());
     let broker = Journaled::open(dir.path(), FileSystem::with_hook(faults.clone()));
     assert_eq!(offsets_of(&broker.log(0)), [0, 1, 2, 3]);
-    assert!(broker.log(0).missing_offsets().is_empty());
+    assert!(broker.log(0).damage().missing_offsets().is_empty());
     let calls = faults.calls.lock();
     let first = |operation, suffix| {
         calls.iter().position(|call| call.0 == operation && call.1.ends_with(suffix)).unwrap()

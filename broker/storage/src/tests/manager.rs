@@ -302,7 +302,7 @@ fn a_damaged_log_does_not_stop_the_others() {
     let manager = LogManager::open(config(&[dir.path()]), NOW_MS).unwrap();
     assert_eq!(create(&manager, 1, id).log_end_offset(), 3);
     let log = create(&manager, 0, id);
-    assert!(log.has_lost_all());
+    assert!(log.damage().has_lost_all());
     assert_eq!(append(&log, plain(1, NOW_MS)).unwrap().first_offset, 3);
     drop(log);
     manager.close(1);

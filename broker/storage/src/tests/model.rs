@@ -33,7 +33,7 @@ impl Model {
 fn check(log: &Log, model: &Model, random: &mut fastrand::Rng) {
     let expected = model.offsets();
     let mut offset = i64::MAX;
-    while let Some(checked) = log.scrub_before(offset, &|_| true).unwrap() {
+    while let Some(checked) = crate::scrub::scrub_before(log, offset, &|_| true).unwrap() {
         assert_eq!((checked.damaged_ranges, checked.has_new_indexes), (0, false));
         offset = checked.base_offset;
     }

@@ -109,7 +109,7 @@ fn a_hole_that_a_power_cut_left_cuts_all_that_follows_and_leaves_a_doubt() {
     assert_eq!(recovered_twice(&fixture, 5), (0..14).collect::<Vec<_>>());
     assert!(!fixture.path(ACTIVE).exists());
     assert!(fixture.trashed("00000000000000000036.log.kept").exists(), "it was intact");
-    assert!(fixture.open().missing_offsets().is_empty(), "the log has grown since");
+    assert!(fixture.open().damage().missing_offsets().is_empty(), "the log has grown since");
 }
 
 #[test]

@@ -7,10 +7,11 @@ use super::compaction::{clean, compacted, contents, end_transaction, producer, p
 use super::damage::missing;
 use super::recovery::{filled, fixture};
 use super::*;
+use crate::formats::checkpoints::{DAMAGED_OFFSETS_FILE, OffsetRange, write_ranges};
 use crate::log::damage::Obstacle;
 use crate::log::reader::LogReadError;
-use crate::repair::{CopyRefusal, WantedBatches};
-use crate::scrub::ScrubPosition;
+use crate::repair::{CopyRefusal, WantedBatches, copy_for_repair, repair_log};
+use crate::scrub::{ScrubPosition, scrub_before};
 
 const SECOND: &str = "00000000000000000006.log";
 const ACTIVE: &str = "00000000000000000036.log";
@@ -43,7 +44,7 @@ impl Replica {
 
     /// Changes the last byte of the batch with this offset.
     fn flip_batch(&self, offset: i64) {
-        let segment = self.log.segment_with(offset).unwrap();
+        let segment = self.log.segments().find(offset).unwrap();
         let end = segment.find_batch(offset).unwrap().unwrap().end();
         self.flip(&format!("{:020}.log", segment.base_offset()), end as usize - 1, 1);
     }
@@ -54,14 +55,14 @@ impl Replica {
         log.dir().unlock();
         drop(log);
         let log = fixture.try_open(OpenOptions { is_same_boot: true, ..crashed(0) }).unwrap();
-        log.await_repair();
+        log.damage().await_repair();
         Self { log, fixture }
     }
 
     /// Returns the number of damaged ranges and rebuilt indexes.
     fn scrub(&self) -> usize {
         let (mut offset, mut found) = (i64::MAX, 0);
-        while let Some(checked) = self.log.scrub_before(offset, &|_| true).unwrap() {
+        while let Some(checked) = scrub_before(&self.log, offset, &|_| true).unwrap() {
             found += checked.damaged_ranges + usize::from(checked.has_new_indexes);
             offset = checked.base_offset;
         }
@@ -69,7 +70,7 @@ impl Replica {
     }
 
     fn damage(&self) -> Vec<(i64, i64)> {
-        let ranges = self.log.damage().into_iter().map(|range| range.offsets);
+        let ranges = self.log.damage().ranges().into_iter().map(|range| range.offsets);
         ranges.map(|Range { start, end }| (start, end)).collect()
     }
 
@@ -80,7 +81,7 @@ impl Replica {
 
     fn repair_once(&self, other: &Self) -> usize {
         let source = |wanted: &WantedBatches| {
-            other.log.copy_for_repair(wanted).map_err(|refusal| Obstacle {
+            copy_for_repair(&other.log, wanted).map_err(|refusal| Obstacle {
                 lost_until: if let CopyRefusal::Damaged { end_offset } = refusal {
                     Some(end_offset)
                 } else {
@@ -89,7 +90,7 @@ impl Replica {
                 reason: refusal.to_string(),
             })
         };
-        self.log.repair(&source, &|_| true, NOW_MS)
+        repair_log(&self.log, &source, &|_| true, NOW_MS)
     }
 
     fn serves_committed(&self) -> bool {
@@ -128,7 +129,7 @@ fn any_changed_byte_of_a_header_or_an_index_is_found_and_repaired() {
             assert_eq!(own.scrub(), 1, "{name}, byte {position}, bits {bits}");
             own.repair_from(&other);
             assert_eq!(files(own.log.folder()), intact, "{name}, byte {position}, bits {bits}");
-            assert!(!own.log.needs_repair());
+            assert!(!own.log.damage().needs_repair());
         }
     }
 }
@@ -173,7 +174,7 @@ fn two_replicas_repair_each_other_and_keep_what_both_have_lost() {
     assert_eq!((one.scrub(), other.scrub()), (2, 2));
     assert_eq!((one.repair_from(&other), other.repair_from(&one)), (1, 1));
     assert_eq!([one.damage(), other.damage()], [[(20, 22)]; 2]);
-    assert!(one.log.is_beyond_repair(21));
+    assert!(one.log.damage().is_beyond_repair(21));
     assert_eq!(lost(), before);
 }
 
@@ -225,8 +226,10 @@ fn a_log_that_changes_during_a_scrub_raises_no_alarm() {
             }
             true
         };
-        let checked = own.log.scrub_before(i64::MAX, &pace).unwrap().unwrap_or_default();
-        assert!(reads.get() > at_read && !checked.has_new_indexes && !own.log.needs_repair());
+        let checked = scrub_before(&own.log, i64::MAX, &pace).unwrap().unwrap_or_default();
+        assert!(
+            reads.get() > at_read && !checked.has_new_indexes && !own.log.damage().needs_repair()
+        );
     }
 }
 
@@ -291,8 +294,22 @@ fn batches_that_a_start_finds_damaged_come_back_with_their_epochs() {
     for replica in [one, other] {
         assert_eq!((&replica.log.leader_epochs(), &read_all(&replica.log, 0)), (&epochs, &batches));
         let log = replica.restarted().log;
-        assert!(!log.needs_repair() && log.missing_offsets().is_empty());
+        assert!(!log.damage().needs_repair() && log.damage().missing_offsets().is_empty());
     }
+}
+
+#[test]
+fn a_list_of_awaited_ranges_may_be_in_any_order_and_repeat_itself() {
+    let (own, other) = (Replica::filled(), Replica::filled());
+    let batches = read_all(&own.log, 0);
+    [8, 14, 20].into_iter().for_each(|offset| own.flip_batch(offset));
+    let own = own.restarted();
+    let ranges = [20, 14, 8, 14].map(|first| OffsetRange { first, next: first + 2 });
+    write_ranges(&FileSystem::real(), own.log.folder(), DAMAGED_OFFSETS_FILE, &ranges).unwrap();
+    let own = own.restarted();
+    assert_eq!(own.damage(), [(8, 10), (14, 16), (20, 22)]);
+    assert_eq!(own.repair_from(&other), 3);
+    assert_eq!(read_all(&own.log, 0), batches);
 }
 
 #[test]
@@ -327,7 +344,7 @@ fn a_lost_marker_comes_back_wherever_the_repair_is_interrupted() {
         assert!(!own.serves_committed());
         (0..2).for_each(|_| faults.fail(operation, suffix, io::ErrorKind::Other));
         own.repair_from(&other);
-        assert!(own.log.is_damaged(), "{suffix}");
+        assert!(own.log.damage().is_damaged(), "{suffix}");
         faults.rules.lock().clear();
         let own = own.restarted();
         own.repair_from(&other);
@@ -364,7 +381,7 @@ fn only_the_records_that_no_replica_has_are_given_up() {
     own.scrub();
     own.log.truncate_to(10).unwrap();
     own.repair_from(&other);
-    assert!(!own.log.is_damaged(), "the range is given up again");
+    assert!(!own.log.damage().is_damaged(), "the range is given up again");
     assert_eq!(missing(&own.restarted().log), [(8, 10)]);
 }
 
@@ -390,8 +407,8 @@ fn a_move_to_another_directory_copies_no_wrong_offset_or_epoch() {
         let (own, copy) = (Replica::filled(), Replica::with(LogConfig::default(), |_| {}));
         own.flip(SECOND, batch_bytes() + position, bits);
         while copy.log.catch_up_with(&own.log, 0, NOW_MS).is_ok_and(|bytes| bytes > 0) {}
-        assert!(copy.log.log_end_offset() <= 8 && own.log.is_suspect(), "byte {position}");
-        own.log.verify_reads_at(8);
+        assert!(copy.log.log_end_offset() <= 8 && own.log.damage().is_suspect(), "byte {position}");
+        own.log.damage().verify_reads_at(8);
         assert!(own.read(8).is_err());
     }
 }
@@ -423,7 +440,7 @@ fn a_raised_offset_moves_neither_a_truncation_nor_the_end_after_a_crash() {
         (0..3).for_each(|number| _ = append(log, idempotent(0, 2 * number, 2)).unwrap());
     });
     own.flip("00000000000000000000.log", batch_bytes() + 6, 1);
-    assert!(own.log.truncate_to(4).is_err() && own.log.is_suspect());
+    assert!(own.log.truncate_to(4).is_err() && own.log.damage().is_suspect());
     let own = Replica::filled();
     own.flip_batch(8);
     own.flip(ACTIVE, batch_bytes() + 6, 1);

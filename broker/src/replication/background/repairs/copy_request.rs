@@ -11,7 +11,7 @@ use ottla_protocol::additions::{COPIED_BATCHES_TAG, COPY_TAG, data_of, json_fiel
 use ottla_protocol::messages::describe_cluster::{DescribeClusterRequest, DescribeClusterResponse};
 use ottla_protocol::wire::UnknownTaggedField;
 use ottla_storage::log::Log;
-use ottla_storage::repair::{CopiedBatches, CopyRefusal, WantedBatches};
+use ottla_storage::repair::{CopiedBatches, CopyRefusal, WantedBatches, copy_for_repair};
 use serde::{Deserialize, Serialize};
 
 use crate::peers::Peers;
@@ -100,11 +100,14 @@ impl CopyRequest {
         let log = held.ok_or(Refusal::Unavailable)?.log().local();
         let before = log.offsets();
         let shared = self.records.shared_with(before.end, &log.leader_epochs());
-        let copied = log.copy_for_repair(&WantedBatches {
-            offsets: shared.ok_or(Refusal::Absent)?,
-            size_bytes: self.size_bytes,
-            decided_offset: self.decided_offset,
-        });
+        let copied = copy_for_repair(
+            &log,
+            &WantedBatches {
+                offsets: shared.ok_or(Refusal::Absent)?,
+                size_bytes: self.size_bytes,
+                decided_offset: self.decided_offset,
+            },
+        );
         match copied {
             _ if log.offsets().truncations != before.truncations => {
                 Err(Refusal::Unavailable.into())

@@ -83,7 +83,11 @@ impl RequestedScrubs {
 
 fn loss_of(log: &Log) -> Option<String> {
     let (name, start) = (log.topic_partition(), log.local_start_offset());
-    let lost = log.missing_offsets().into_iter().find(|lost| lost.first.max(start) < lost.next)?;
+    let lost = log
+        .damage()
+        .missing_offsets()
+        .into_iter()
+        .find(|lost| lost.first.max(start) < lost.next)?;
     Some(format!("{name} has lost the offsets {} to {}", lost.first, lost.next - 1))
 }
 

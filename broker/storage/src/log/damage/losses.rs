@@ -1,30 +1,24 @@
-//! The records that recovery has found to be lost. An empty batch, a *placeholder*, stands for each
-//! range, and readers pass over it.
-//!
-//! A range that was damaged in the middle of the log, and whose leader epochs are known, is
-//! *repairable*. While the log *awaits* its repair, it counts as damage instead: it is not listed
-//! as missing, and readers stop there.
+//! The records that a log has lost: those that are missing, and those that are repairable. The
+//! latter were damaged in the middle of the log, and their leader epochs are known. They count as
+//! awaited while another replica may supply them, and otherwise as missing.
 
 use std::error::Error;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use bytes::Bytes;
-use ottla_protocol::record_batch::{BatchError, BatchHeader};
-use ottla_protocol::records::{BatchBuilder, BatchOptions};
 use parking_lot::Mutex;
 use tracing::error;
 
-use super::Log;
-use super::writer::{LogWriter, follower_batches};
+use super::LogDamage;
 use crate::error::StorageError;
 use crate::formats::checkpoints::{
     DAMAGED_OFFSETS_FILE, MISSING_OFFSETS_FILE, OffsetRange, write_ranges,
 };
-use crate::formats::leader_epochs::LeaderEpochs;
+use crate::log::placeholders::placeholder;
+use crate::log::writer::{LogWriter, follower_batches};
 
 #[derive(Debug)]
-pub(crate) struct Losses {
+pub(super) struct Losses {
     /// Their files are written under the writer's lock.
     ranges: Mutex<Ranges>,
     is_awaiting: AtomicBool,
@@ -48,7 +42,11 @@ impl Ranges {
 }
 
 impl Losses {
-    pub(crate) fn new(mut missing: Vec<OffsetRange>, repairable: Vec<OffsetRange>) -> Self {
+    /// The lists may come from files, so nothing is assumed of their order.
+    pub(super) fn new(mut missing: Vec<OffsetRange>, mut repairable: Vec<OffsetRange>) -> Self {
+        missing.sort_by_key(|range| range.first);
+        repairable.sort_by_key(|range| (range.first, range.next));
+        repairable.dedup();
         missing.retain(|range| !repairable.contains(range));
         let ranges = Mutex::new(Ranges { missing, repairable });
         Self {
@@ -57,22 +55,22 @@ impl Losses {
             may_lack_markers: AtomicBool::new(false),
         }
     }
-
-    pub(super) fn clear_missing(&self) {
-        self.ranges.lock().missing.clear();
-    }
 }
 
-impl Log {
+impl LogDamage<'_> {
+    fn losses(&self) -> &Losses {
+        &self.log.damage.losses
+    }
+
     /// Records that the log has lost, in order. An empty range says that it may have lost its end.
     pub fn missing_offsets(&self) -> Vec<OffsetRange> {
-        let ranges = self.losses.ranges.lock();
+        let ranges = self.losses().ranges.lock();
         if self.is_awaiting_repair() { ranges.missing.clone() } else { ranges.all() }
     }
 
     /// Whether the log has lost all records that it once had, and has no new ones.
     pub fn has_lost_all(&self) -> bool {
-        let (missing, offsets) = (self.missing_offsets(), self.offsets());
+        let (missing, offsets) = (self.missing_offsets(), self.log.offsets());
         let mut lost = missing.iter().filter(|range| range.first < range.next);
         lost.any(|range| range.first <= offsets.start && range.next >= offsets.end)
     }
@@ -84,16 +82,20 @@ impl Log {
     /// If the disk fails; the directory is offline then.
     pub fn refetch_missing(&self) -> Result<(), StorageError> {
         self.give_up_unawaited()?;
-        let mut writer = self.writer()?;
-        writer.refetch_missing(&self.missing_offsets(), &self.config())?;
-        self.losses.clear_missing();
+        let mut writer = self.log.writer()?;
+        writer.refetch_missing(&self.missing_offsets(), &self.log.config())?;
+        self.clear_missing();
         Ok(())
+    }
+
+    pub(in crate::log) fn clear_missing(&self) {
+        self.losses().ranges.lock().missing.clear();
     }
 
     /// For a leader, whose log counts: forgets the losses that were only suspected before its end.
     pub fn forget_doubts(&self) {
-        let end = self.log_end_offset();
-        self.losses
+        let end = self.log.log_end_offset();
+        self.losses()
             .ranges
             .lock()
             .missing
@@ -101,37 +103,37 @@ impl Log {
     }
 
     pub fn has_repairable_loss(&self) -> bool {
-        !self.losses.ranges.lock().repairable.is_empty()
+        !self.losses().ranges.lock().repairable.is_empty()
     }
 
     /// For a log that has other replicas, before it is served.
     pub fn await_repair(&self) {
-        self.await_with(&mut self.writer.lock());
+        self.await_with(&mut self.log.writer.lock());
     }
 
     fn await_with(&self, writer: &mut LogWriter) {
         // Only markers set the coordinator epoch.
         let has_markers =
             writer.producers().entries().any(|(_, entry)| entry.coordinator_epoch >= 0);
-        let has_transactions = has_markers || self.open_transactions() > 0;
-        self.losses.may_lack_markers.fetch_or(has_transactions, Ordering::SeqCst);
-        self.losses.is_awaiting.store(self.has_repairable_loss(), Ordering::SeqCst);
+        let has_transactions = has_markers || self.log.open_transactions() > 0;
+        self.losses().may_lack_markers.fetch_or(has_transactions, Ordering::SeqCst);
+        self.losses().is_awaiting.store(self.has_repairable_loss(), Ordering::SeqCst);
     }
 
     pub(crate) fn is_awaiting_repair(&self) -> bool {
-        self.losses.is_awaiting.load(Ordering::SeqCst)
+        self.losses().is_awaiting.load(Ordering::SeqCst)
     }
 
     pub(crate) fn awaited_offsets(&self) -> Vec<OffsetRange> {
         if self.is_awaiting_repair() {
-            self.losses.ranges.lock().repairable.clone()
+            self.losses().ranges.lock().repairable.clone()
         } else {
             Vec::new()
         }
     }
 
     /// Where a reader at `offset` has to stop.
-    pub(super) fn repaired_until(&self, offset: i64) -> Result<i64, StorageError> {
+    pub(in crate::log) fn repaired_until(&self, offset: i64) -> Result<i64, StorageError> {
         match self.awaited_offsets().into_iter().find(|range| range.next > offset) {
             Some(range) if range.first <= offset => Err(self.awaiting(range)),
             next => Ok(next.map_or(i64::MAX, |range| range.first)),
@@ -139,9 +141,9 @@ impl Log {
     }
 
     /// A lost batch may be the marker of a transaction anywhere before it.
-    pub(super) fn check_transactions_known(&self) -> Result<(), StorageError> {
+    pub(in crate::log) fn check_transactions_known(&self) -> Result<(), StorageError> {
         match self.awaited_offsets().first() {
-            Some(range) if self.losses.may_lack_markers.load(Ordering::SeqCst) => {
+            Some(range) if self.losses().may_lack_markers.load(Ordering::SeqCst) => {
                 Err(self.awaiting(*range))
             }
             _ => Ok(()),
@@ -150,38 +152,38 @@ impl Log {
 
     fn awaiting(&self, range: OffsetRange) -> StorageError {
         let what = format!("offsets {} to {} await their repair", range.first, range.next - 1);
-        StorageError::Corrupt { path: self.folder().to_owned(), what }
+        StorageError::Corrupt { path: self.log.folder().to_owned(), what }
     }
 
     /// The damaged offsets that a truncation to `offset` has to keep, if it splits a range.
-    pub(super) fn damage_across(&self, offset: i64) -> Option<OffsetRange> {
-        let split = self.damage().into_iter().rfind(|range| range.offsets.contains(&offset))?;
+    pub(in crate::log) fn kept_by_truncation(&self, offset: i64) -> Option<OffsetRange> {
+        let split = self.ranges().into_iter().rfind(|range| range.offsets.contains(&offset))?;
         // A range is awaited for a little longer than its placeholder exists.
-        let cut = self.segment_with(offset)?.tail_from(offset).ok()??;
+        let cut = self.log.segments.find(offset)?.tail_from(offset).ok()??;
         if cut.offsets.start > split.offsets.start {
             return None;
         }
-        let first = cut.offsets.start.max(self.local_start_offset());
+        let first = cut.offsets.start.max(self.log.local_start_offset());
         (first < offset).then_some(OffsetRange { first, next: offset })
     }
 
     /// Damaged bytes can only be cut as a whole, but their first records may be committed. A log
     /// that simply ended before those would pass for complete in an election.
-    pub(super) fn truncate_within_damage(
+    pub(in crate::log) fn truncate_within_damage(
         &self,
         writer: &mut LogWriter,
         kept: OffsetRange,
     ) -> Result<(), StorageError> {
-        let (config, epochs) = (self.config(), self.epochs.epochs());
-        let high_watermark = self.high_watermark();
+        let (config, epochs) = (self.log.config(), self.log.epochs.epochs());
+        let high_watermark = self.log.high_watermark();
         // One for each epoch, since a start may take the epochs from the batches.
         let starts = epochs.entries().iter().map(|entry| entry.start_offset);
         let starts = starts.filter(|start| (kept.first + 1..kept.next).contains(start));
         let bounds = [kept.first].into_iter().chain(starts.clone()).zip(starts.chain([kept.next]));
         let parts: Vec<_> = bounds.map(|(first, next)| OffsetRange { first, next }).collect();
         // Earlier damage or a full disk have to fail the truncation before anything is noted.
-        self.dir().reserve().admit(false)?;
-        writer.producers().state_at(kept.first, &self.segments.load_full())?;
+        self.log.dir().reserve().admit(false)?;
+        writer.producers().state_at(kept.first, &self.log.segments.load_full())?;
         self.change_losses(writer, |ranges| {
             ranges.missing.retain(|range| !parts.contains(range));
             ranges.repairable.extend(&parts);
@@ -196,16 +198,17 @@ impl Log {
                 writer.append_as_follower(
                     &batches,
                     &config,
-                    self.segments.active().created_ms(),
+                    self.log.segments.active().created_ms(),
                 )?;
-                self.segments.active().sync_data()?;
+                self.log.segments.active().sync_data()?;
             }
             Ok(())
         };
-        let filled =
-            fill().map_err(io::Error::other).map_err(StorageError::io("truncate", self.folder()));
-        filled.inspect_err(|error| self.dir().fail(error))?;
-        self.set_high_watermark(high_watermark);
+        let filled = fill()
+            .map_err(io::Error::other)
+            .map_err(StorageError::io("truncate", self.log.folder()));
+        filled.inspect_err(|error| self.log.dir().fail(error))?;
+        self.log.set_high_watermark(high_watermark);
         self.change_losses(writer, |ranges| {
             ranges.repairable.retain(|range| range.next <= kept.next)
         })
@@ -224,14 +227,14 @@ impl Log {
             ranges.missing.sort_by_key(|range| range.first);
         })?;
         error!(
-            log = %self.topic_partition(), first = lost.first, last = lost.next - 1,
+            log = %self.log.topic_partition(), first = lost.first, last = lost.next - 1,
             "no replica can supply damaged records: everything else is served"
         );
         Ok(())
     }
 
     pub(crate) fn give_up_unawaited(&self) -> Result<(), StorageError> {
-        let writer = self.writer()?;
+        let writer = self.log.writer()?;
         if self.is_awaiting_repair() || !self.has_repairable_loss() {
             return Ok(());
         }
@@ -255,41 +258,18 @@ impl Log {
         _locked: &LogWriter,
         change: impl FnOnce(&mut Ranges),
     ) -> Result<(), StorageError> {
-        let mut changed = self.losses.ranges.lock().clone();
+        let mut changed = self.losses().ranges.lock().clone();
         change(&mut changed);
+        for ranges in [&changed.missing, &changed.repairable] {
+            assert!(ranges.is_sorted_by_key(|range| range.first), "out of order: {ranges:?}");
+        }
         // In this order, a crash in between only repeats the work.
-        let file_system = self.folder.file_system();
-        write_ranges(file_system, self.folder(), MISSING_OFFSETS_FILE, &changed.all())?;
-        write_ranges(file_system, self.folder(), DAMAGED_OFFSETS_FILE, &changed.repairable)?;
-        let mut ranges = self.losses.ranges.lock();
-        self.losses.is_awaiting.fetch_and(!changed.repairable.is_empty(), Ordering::SeqCst);
+        let file_system = self.log.folder.file_system();
+        write_ranges(file_system, self.log.folder(), MISSING_OFFSETS_FILE, &changed.all())?;
+        write_ranges(file_system, self.log.folder(), DAMAGED_OFFSETS_FILE, &changed.repairable)?;
+        let mut ranges = self.losses().ranges.lock();
+        self.losses().is_awaiting.fetch_and(!changed.repairable.is_empty(), Ordering::SeqCst);
         *ranges = changed;
         Ok(())
     }
-}
-
-/// With the leader epoch that the lost records were written in.
-pub(crate) fn placeholder(lost: OffsetRange, epochs: &LeaderEpochs) -> Result<Bytes, BatchError> {
-    empty_batch(lost, epochs, BatchOptions::default())
-}
-
-pub(crate) fn empty_batch(
-    offsets: OffsetRange,
-    epochs: &LeaderEpochs,
-    options: BatchOptions,
-) -> Result<Bytes, BatchError> {
-    let latest = epochs.latest().map(|entry| entry.leader_epoch);
-    let partition_leader_epoch = epochs.epoch_for_offset(offsets.first).or(latest).unwrap_or(-1);
-    let options = BatchOptions { base_offset: offsets.first, partition_leader_epoch, ..options };
-    let mut builder = BatchBuilder::new(options);
-    builder.set_last_offset(offsets.next - 1)?;
-    builder.build()
-}
-
-/// A batch that compaction has emptied keeps its timestamp and its producer.
-pub(crate) fn is_placeholder(header: &BatchHeader) -> bool {
-    header.records_count == 0
-        && header.attributes == 0
-        && header.max_timestamp < 0
-        && !header.has_producer_id()
 }
