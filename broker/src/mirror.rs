@@ -74,10 +74,9 @@ impl Mirrors {
         let mut changes = self.local.image.changed();
         loop {
             self.links();
-            tokio::select! {
-                () = self.background.stopped() => break,
-                more = changes.changed() => if more.is_err() { break },
-            }
+            let Some(Ok(())) = self.background.run_until_stopped(changes.changed()).await else {
+                break;
+            };
         }
     }
 
@@ -117,12 +116,8 @@ impl Mirrors {
         work: impl Future<Output = T> + Send + 'static,
     ) -> Option<T> {
         let background = self.background.clone();
-        let task = self.background.spawn_isolated(async move {
-            tokio::select! {
-                () = background.stopped() => None,
-                done = work => Some(done),
-            }
-        });
+        let task =
+            self.background.spawn_isolated(async move { background.run_until_stopped(work).await });
         task.await.ok().flatten()
     }
 

@@ -107,10 +107,7 @@ impl Mover {
     }
 
     pub(crate) async fn run(self: Arc<Self>, shutdown: Shutdown) {
-        tokio::select! {
-            () = shutdown.stopped() => {}
-            () = self.keep_moving() => {}
-        }
+        shutdown.run_until_stopped(self.keep_moving()).await;
     }
 
     async fn keep_moving(&self) {

@@ -132,10 +132,7 @@ fn id_of(partition: &Partition) -> (TopicId, i32) {
 fn spawn(background: &Shutdown, task: impl Future<Output = ()> + Send + 'static) {
     let shutdown = background.clone();
     background.spawn(async move {
-        tokio::select! {
-            () = shutdown.stopped() => {}
-            () = task => {}
-        }
+        shutdown.run_until_stopped(task).await;
     });
 }
 

@@ -4,6 +4,7 @@ use std::future::Future;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use tokio_util::future::FutureExt as _;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -64,6 +65,18 @@ impl Shutdown {
         self.token.cancelled().await;
     }
 
+    /// Runs `future` until it completes, or drops it at the signal and returns `None`. It does not
+    /// start once the signal is given. If both happen while it waits, its result counts.
+    ///
+    /// Work that the future has handed to another task or thread continues.
+    pub fn run_until_stopped<F: Future>(
+        &self,
+        future: F,
+    ) -> impl Future<Output = Option<F::Output>> {
+        // An `async fn` would need room for the future twice, in the task of each connection.
+        future.with_cancellation_token(&self.token)
+    }
+
     /// A separate signal for a part that may stop earlier. The parent's signal stops it too, but
     /// the parent's `finish` does not wait for the child's tasks.
     pub fn child(&self) -> Self {
@@ -108,6 +121,19 @@ mod tests {
         let signalled = super::signalled();
         kill_process(getpid(), Signal::TERM).unwrap();
         signalled.await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_future_runs_until_the_signal_and_does_not_start_after_it() {
+        let shutdown = super::Shutdown::new();
+        assert_eq!(shutdown.run_until_stopped(async { 1 }).await, Some(1));
+        let stopping = async {
+            shutdown.stop();
+            std::future::pending::<()>().await;
+        };
+        assert_eq!(shutdown.run_until_stopped(stopping).await, None);
+        // So a loop ends although its future is always ready.
+        assert_eq!(shutdown.run_until_stopped(async { 1 }).await, None);
     }
 
     #[tokio::test]

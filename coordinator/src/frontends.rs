@@ -128,9 +128,9 @@ impl FrontEnds {
         // Lets the four-letter words report this port's connection counters.
         self.words.add_listener(listener.counts());
         loop {
-            let (stream, peer, permit) = tokio::select! {
-                accepted = listener.accept() => accepted,
-                () = shutdown.stopped() => return,
+            let Some((stream, peer, permit)) = shutdown.run_until_stopped(listener.accept()).await
+            else {
+                return;
             };
             let (front_ends, entrance) = (Arc::clone(&self), entrance.clone());
             // Boxed separately, like the future of each protocol: a connection should only need its
@@ -193,10 +193,8 @@ impl FrontEnds {
             }
         };
         let deadline = Duration::from_millis(HELLO_DEADLINE_MS);
-        let recognised = tokio::select! {
-            recognised = tokio::time::timeout(deadline, beginning) => recognised,
-            () = shutdown.stopped() => return None,
-        };
+        let recognised =
+            shutdown.run_until_stopped(tokio::time::timeout(deadline, beginning)).await?;
         match recognised {
             Ok(Ok((protocol, arrival))) => {
                 if !is_allowed && protocol == Protocol::FourLetterWord {
@@ -240,10 +238,7 @@ impl FrontEnds {
             }
             Protocol::ZooKeeper => Box::pin(zookeeper::serve(arrival, service, shutdown)),
             Protocol::FourLetterWord => Box::pin(async move {
-                tokio::select! {
-                    () = self.words.serve(arrival) => {}
-                    () = shutdown.stopped() => {}
-                }
+                shutdown.run_until_stopped(self.words.serve(arrival)).await;
             }),
             Protocol::Unclear | Protocol::Unknown => {
                 tracing::info!(%peer, "connection closed: protocol not known");

@@ -160,10 +160,7 @@ impl Server {
         // differs from the log, and updates this member's own addresses in the log.
         let (comparing, stop) = (Arc::clone(&service), shutdown.clone());
         shutdown.spawn(async move {
-            tokio::select! {
-                () = comparing.compare_members(&configured) => {}
-                () = stop.stopped() => {}
-            }
+            stop.run_until_stopped(comparing.compare_members(&configured)).await;
         });
         let front_ends = Arc::new(FrontEnds::new(Arc::clone(&service), reported));
         // Each TLS port reloads its certificates when their files change, so that renewing them

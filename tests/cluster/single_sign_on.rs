@@ -12,14 +12,11 @@ mod site;
 
 use std::time::Duration;
 
+use ottla_tests::polling::Polling;
+
 /// Repeats `attempt` until it is true.
-async fn until(what: &str, mut attempt: impl AsyncFnMut() -> bool) {
-    let repeated = async {
-        while !attempt().await {
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(120), repeated).await.expect(what);
+async fn until(what: &str, attempt: impl AsyncFnMut() -> bool) {
+    Polling::every_ms(100, Duration::from_secs(120)).until_true(what, attempt).await;
 }
 
 #[track_caller]

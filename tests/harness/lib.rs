@@ -3,13 +3,15 @@
 //! [`process`] runs `ottla dev` and coordinators as processes that can be killed. [`node`] runs a
 //! coordinator and a broker in the test's process, [`brokers`] several brokers. [`raw`] sends
 //! single requests of any version, and [`proxy`] delays and cuts connections. [`datadriven`] runs
-//! tests that are text files, and [`history`] checks what clients observed.
+//! tests that are text files, and [`history`] checks what clients observed. [`polling`] waits for
+//! a condition.
 
 pub mod brokers;
 pub mod cli_reference;
 pub mod datadriven;
 pub mod history;
 pub mod node;
+pub mod polling;
 pub mod process;
 pub mod proxy;
 pub mod raw;

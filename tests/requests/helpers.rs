@@ -22,6 +22,7 @@ use ottla_protocol::messages::produce::{ProduceRequest, ProduceResponse};
 use ottla_protocol::record_batch::RecordBatch;
 use ottla_protocol::records::{BatchBuilder, BatchOptions, RecordLimits};
 use ottla_protocol::wire::Records;
+use ottla_tests::polling::Polling;
 use ottla_tests::raw::RawClient;
 
 /// The timestamp of the first record of a batch.
@@ -62,15 +63,9 @@ pub(crate) async fn configure(
 
 /// Repeats a call until it returns something.
 pub(crate) async fn eventually<T>(mut call: impl AsyncFnMut() -> Option<T>) -> T {
-    let trying = async {
-        loop {
-            match call().await {
-                Some(found) => return found,
-                None => tokio::time::sleep(Duration::from_millis(20)).await,
-            }
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(60), trying).await.unwrap()
+    Polling::every_ms(20, Duration::from_secs(60))
+        .until("a call succeeds", async || call().await.ok_or("nothing"))
+        .await
 }
 
 /// Waits until the only broker has loaded the group `g`.

@@ -11,6 +11,7 @@ use ottla_common::http_client::HttpClient;
 use ottla_common::kafka_client::{ClientOptions, Connection};
 use ottla_common::tls::ConnectorOptions;
 use ottla_tests::brokers::Brokers;
+use ottla_tests::polling::Polling;
 use serde_json::{Value, json};
 
 const TIMEOUT: Duration = Duration::from_secs(90);
@@ -81,11 +82,7 @@ fn schema(name: &str) -> Value {
 }
 
 async fn until(what: &str, condition: impl AsyncFn() -> bool) {
-    let began = Instant::now();
-    while !condition().await {
-        assert!(began.elapsed() < TIMEOUT, "timed out waiting until {what}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    Polling::every_ms(20, TIMEOUT).until_true(what, condition).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

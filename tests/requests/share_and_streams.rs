@@ -19,6 +19,7 @@ use ottla_protocol::messages::streams_group_heartbeat::{
 use ottla_protocol::records::BatchOptions;
 use ottla_protocol::request::ApiRequest;
 use ottla_tests::brokers::Brokers;
+use ottla_tests::polling::Polling;
 
 use crate::authorization::add;
 use crate::helpers::{batch, create, only_partition, produce};
@@ -77,18 +78,15 @@ async fn until<R: ApiRequest<Response: Debug>>(
     request: &R,
     is_awaited: impl Fn(&R::Response) -> bool,
 ) -> R::Response {
-    let (deadline, mut last) = (Instant::now() + TIMEOUT, None);
-    loop {
-        if let Some(id) = coordinator(brokers).await {
-            let mut client = brokers.client(id).await.unwrap();
-            match client.call(R::MAX_VERSION, request).await.unwrap() {
-                response if is_awaited(&response) => return response,
-                response => last = Some(response),
-            }
-        }
-        assert!(Instant::now() < deadline, "{last:?}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    let look = async || {
+        let id = coordinator(brokers).await.ok_or(None)?;
+        let response =
+            brokers.client(id).await.unwrap().call(R::MAX_VERSION, request).await.unwrap();
+        if is_awaited(&response) { Ok(response) } else { Err(Some(response)) }
+    };
+    Polling::every_ms(20, TIMEOUT)
+        .until("the group's coordinator gives the awaited answer", look)
+        .await
 }
 
 #[tokio::test(flavor = "multi_thread")]

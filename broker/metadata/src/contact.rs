@@ -48,9 +48,8 @@ pub async fn watch(client: Client, shutdown: Shutdown) {
     checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let (mut contact, mut longest) = (Contact::default(), Duration::ZERO);
     loop {
-        tokio::select! {
-            () = shutdown.stopped() => return,
-            _ = checks.tick() => {}
+        if shutdown.run_until_stopped(checks.tick()).await.is_none() {
+            return;
         }
         // The time since the session was last renewed, if it may have expired. `longest` keeps the
         // last value, for the message when contact is back.

@@ -48,9 +48,8 @@ impl Registrar {
         let PreviousRegistration { client, broker_id, .. } = &self.previous;
         loop {
             let expired_sessions = client.expired_sessions();
-            let registered = tokio::select! {
-                () = shutdown.stopped() => return,
-                registered = self.register() => registered,
+            let Some(registered) = shutdown.run_until_stopped(self.register()).await else {
+                return;
             };
             match registered {
                 Ok(stat) => {

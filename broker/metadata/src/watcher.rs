@@ -283,10 +283,12 @@ pub async fn follow(
                         newest.publish(Arc::new(image));
                         due.get_or_insert_default().add(delta);
                     }
-                    None => tokio::select! {
-                        () = shutdown.stopped() => break,
-                        () = tree.repair(present, &repair) => {}
-                    },
+                    None => {
+                        let repairing = tree.repair(present, &repair);
+                        if shutdown.run_until_stopped(repairing).await.is_none() {
+                            break;
+                        }
+                    }
                 }
             }
             // Publishing the image again also wakes tasks that wait for what has succeeded now.

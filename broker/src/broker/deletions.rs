@@ -18,10 +18,7 @@ pub(crate) fn start(parts: &Arc<Parts>, background: &Shutdown) {
     background.spawn(confirm_deletions(parts.clone(), background.clone()));
     let (parts, shutdown) = (parts.clone(), background.clone());
     background.spawn(async move {
-        tokio::select! {
-            () = shutdown.stopped() => {}
-            () = expire_trash(&parts) => {}
-        }
+        shutdown.run_until_stopped(expire_trash(&parts)).await;
     });
 }
 
@@ -68,9 +65,6 @@ async fn confirm_deletions(parts: Arc<Parts>, shutdown: Shutdown) {
                 due.insert(id);
             }
         }
-        tokio::select! {
-            () = shutdown.stopped() => return,
-            more = changed.changed() => if more.is_err() { return },
-        }
+        let Some(Ok(())) = shutdown.run_until_stopped(changed.changed()).await else { return };
     }
 }

@@ -56,20 +56,14 @@ pub(crate) fn follow(
         let writing = keep_file(dir.path().join(COORDINATORS_FILE), contents.subscribe());
         let stop = background.clone();
         background.spawn(async move {
-            tokio::select! {
-                () = writing => {}
-                () = stop.stopped() => {}
-            }
+            stop.run_until_stopped(writing).await;
         });
     }
     let configured = sorted(config.coordinator.addresses.clone());
     let (following, stop) =
         (watch_members(client.clone(), configured, contents), background.clone());
     background.spawn(async move {
-        tokio::select! {
-            () = following => {}
-            () = stop.stopped() => {}
-        }
+        stop.run_until_stopped(following).await;
     });
 }
 

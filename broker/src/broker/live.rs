@@ -219,10 +219,8 @@ impl LiveConfig {
         let (network, held) = (network.clone(), Arc::clone(&self.network));
         let shutdown = self.background.clone();
         let look_up = async move {
-            let found = tokio::select! {
-                () = shutdown.stopped() => return,
-                found = look_up(&network.max_connections_per_ip_overrides) => found,
-            };
+            let resolving = look_up(&network.max_connections_per_ip_overrides);
+            let Some(found) = shutdown.run_until_stopped(resolving).await else { return };
             let held = held.lock();
             if held.as_ref() == Some(&network) {
                 set(&found);

@@ -109,10 +109,10 @@ async fn create_initial_users(parts: &Parts) -> Result<(), Error> {
 /// keys of an OAuth provider arrive.
 async fn review_sessions(parts: Arc<Parts>, shutdown: Shutdown) {
     loop {
-        tokio::select! {
-            () = shutdown.stopped() => return,
-            () = sleep(REVIEW_INTERVAL) => parts.logins.review(&parts.image),
+        if shutdown.run_until_stopped(sleep(REVIEW_INTERVAL)).await.is_none() {
+            return;
         }
+        parts.logins.review(&parts.image);
         parts.logins.authenticator.publish_lack_of_keys();
     }
 }
@@ -128,10 +128,10 @@ async fn watch_memberships(parts: Arc<Parts>, shutdown: Shutdown) {
     }
     let mut watch = MembershipWatch::default();
     loop {
-        tokio::select! {
-            () = shutdown.stopped() => return,
-            () = sleep(REVIEW_INTERVAL) => watch.update(&parts.image.load(), &parts.problems),
+        if shutdown.run_until_stopped(sleep(REVIEW_INTERVAL)).await.is_none() {
+            return;
         }
+        watch.update(&parts.image.load(), &parts.problems);
     }
 }
 
@@ -149,10 +149,7 @@ async fn delete_expired_tokens(parts: Arc<Parts>, shutdown: Shutdown) {
             }
         }
     };
-    tokio::select! {
-        () = shutdown.stopped() => {}
-        () = deleting => {}
-    }
+    shutdown.run_until_stopped(deleting).await;
 }
 
 #[cfg(test)]

@@ -49,10 +49,7 @@ pub(crate) async fn mark_configs(
             }
         }
     };
-    tokio::select! {
-        () = shutdown.stopped() => {}
-        () = marking => {}
-    }
+    shutdown.run_until_stopped(marking).await;
 }
 
 async fn mark(

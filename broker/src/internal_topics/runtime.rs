@@ -220,10 +220,7 @@ impl<M: StateMachine> Runtime<M> {
             if !changes.is_empty() {
                 self.notify_topics_changed(&changes);
             }
-            tokio::select! {
-                () = shutdown.stopped() => break,
-                more = changed.changed() => if more.is_err() { break },
-            }
+            let Some(Ok(())) = shutdown.run_until_stopped(changed.changed()).await else { break };
         }
         let shards = std::mem::take(&mut *self.shards.write());
         shards.values().for_each(|shard| shard.close());
@@ -292,9 +289,8 @@ impl<M: StateMachine> Runtime<M> {
             if attempt >= LOAD_ATTEMPTS {
                 note_failure(&shard.partition, &error);
             }
-            tokio::select! {
-                () = shutdown.stopped() => return,
-                () = tokio::time::sleep(LOAD_RETRY) => {}
+            if shutdown.run_until_stopped(tokio::time::sleep(LOAD_RETRY)).await.is_none() {
+                return;
             }
         }
         loop {
@@ -352,10 +348,10 @@ impl<M: StateMachine> Runtime<M> {
         let number = partition.topic_partition().partition;
         let mut delay = TRIAL_DELAY_MIN;
         while partition.replica().load_failure().is_some() {
-            tokio::select! {
-                () = shutdown.stopped() => return,
-                () = tokio::time::sleep(delay) => delay = (delay * 2).min(TRIAL_DELAY_MAX),
+            if shutdown.run_until_stopped(tokio::time::sleep(delay)).await.is_none() {
+                return;
             }
+            delay = (delay * 2).min(TRIAL_DELAY_MAX);
             let held = self.replicas.partition(self.settings.topic, number);
             if !held.is_ok_and(|held| Arc::ptr_eq(&held, partition)) || partition.is_leader() {
                 return;

@@ -184,10 +184,7 @@ impl Link {
     pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         let stopping = self.stopping.clone();
         self.background.spawn(async move {
-            tokio::select! {
-                () = stopping.stopped() => {}
-                () = task => {}
-            }
+            stopping.run_until_stopped(task).await;
         });
     }
 

@@ -103,9 +103,9 @@ pub(crate) async fn serve<D: Dispatch>(
     let reception = Arc::new(Reception { config, dispatch, refusals, failures, shutdown });
     let Reception { config, dispatch, shutdown, .. } = &*reception;
     for id in 0_u64.. {
-        let (socket, peer, permit) = tokio::select! {
-            () = shutdown.stopped() => return,
-            accepted = listener.accept() => accepted,
+        let Some((socket, peer, permit)) = shutdown.run_until_stopped(listener.accept()).await
+        else {
+            return;
         };
         if !config.guard.admits(&socket, peer) {
             dispatch.turned_away(peer, PROTECTED);
@@ -175,17 +175,13 @@ impl<D: Dispatch> Reception<D> {
         let mut handovers = config.handovers.as_deref();
         if handovers.is_some() {
             let peeking = is_handover(&socket, config.rules.idle_timeout);
-            handovers = tokio::select! {
-                is_one = peeking => handovers.filter(|_| is_one),
-                () = shutdown.stopped() => None,
-            };
+            let is_one = shutdown.run_until_stopped(peeking).await;
+            handovers = handovers.filter(|_| is_one == Some(true));
         }
         let accepted = if let Some(handovers) = handovers {
             let taking = Box::pin(self.take_over(handovers, socket, &info, permit));
-            let taken = tokio::select! {
-                taken = tokio::time::timeout(timeout, taking) => taken,
-                () = shutdown.stopped() => return,
-            };
+            let taking = tokio::time::timeout(timeout, taking);
+            let Some(taken) = shutdown.run_until_stopped(taking).await else { return };
             match taken.unwrap_or(Err(Close::TimedOut("handover did not end in time"))) {
                 Ok(Some(accepted)) => accepted,
                 Ok(None) => return,
@@ -265,10 +261,7 @@ impl<D: Dispatch> Reception<D> {
 fn close_later(socket: TcpStream, permit: Permits, delay: Duration, shutdown: &Shutdown) {
     let stopping = shutdown.clone();
     shutdown.spawn_isolated(async move {
-        tokio::select! {
-            () = stopping.stopped() => {}
-            () = tokio::time::sleep(delay) => {}
-        }
+        stopping.run_until_stopped(tokio::time::sleep(delay)).await;
         drop((socket, permit));
     });
 }
@@ -375,9 +368,9 @@ fn start<D: Dispatch>(
 
 /// Ends a connection with a spare descriptor, unless it authenticates as a broker in time.
 async fn keep_only_broker(info: Weak<ConnectionInfo>, shutdown: Shutdown) {
-    tokio::select! {
-        () = shutdown.stopped() => return,
-        () = tokio::time::sleep(limits::SPARE_CONNECTION_TIMEOUT) => {}
+    let grace = tokio::time::sleep(limits::SPARE_CONNECTION_TIMEOUT);
+    if shutdown.run_until_stopped(grace).await.is_none() {
+        return;
     }
     if let Some(info) = info.upgrade().filter(|info| info.peer_broker.get().is_none()) {
         let reason = "clients have taken their share of the open files: look for one that leaks \

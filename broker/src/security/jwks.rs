@@ -221,10 +221,7 @@ impl ProviderKeys {
                 sleep(pause).await;
             }
         };
-        tokio::select! {
-            () = shutdown.stopped() => {}
-            () = refreshing => {}
-        }
+        shutdown.run_until_stopped(refreshing).await;
     }
 
     /// Read for each fetch, since Kubernetes replaces the token.

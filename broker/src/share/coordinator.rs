@@ -58,10 +58,7 @@ async fn keep_pruning(
             }
         }
     };
-    tokio::select! {
-        () = shutdown.stopped() => {}
-        () = pruning => {}
-    }
+    shutdown.run_until_stopped(pruning).await;
 }
 
 async fn prune(shards: &Shards, replicas: &ReplicaManager, number: i32) -> Result<(), ErrorCode> {

@@ -163,9 +163,6 @@ pub(super) fn spawn_until_stopped(
 ) {
     let shutdown = background.clone();
     background.spawn(async move {
-        tokio::select! {
-            () = shutdown.stopped() => {}
-            () = task => {}
-        }
+        shutdown.run_until_stopped(task).await;
     });
 }

@@ -65,10 +65,7 @@ impl HealthSocket {
             }
         };
         shutdown.spawn(async move {
-            tokio::select! {
-                () = stop.stopped() => {}
-                () = answers => {}
-            }
+            stop.run_until_stopped(answers).await;
         });
     }
 }

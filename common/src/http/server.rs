@@ -114,9 +114,9 @@ pub fn serve(
 impl Server {
     async fn accept(self: Arc<Self>, mut listener: Listener, shutdown: Shutdown) {
         loop {
-            let (socket, peer, permit) = tokio::select! {
-                accepted = listener.accept() => accepted,
-                () = shutdown.stopped() => return,
+            let Some((socket, peer, permit)) = shutdown.run_until_stopped(listener.accept()).await
+            else {
+                return;
             };
             let (server, stop) = (Arc::clone(&self), shutdown.clone());
             let is_kept_alive = self.options.idle_timeout.is_some();

@@ -55,9 +55,8 @@ impl Watcher {
                 let state = if left_s < 0 { "has expired" } else { "expires soon" };
                 tracing::warn!(%store, days_left, "the TLS certificate {state}; replace it");
             }
-            tokio::select! {
-                () = shutdown.stopped() => return,
-                () = tokio::time::sleep(CHECKED_EVERY) => {}
+            if shutdown.run_until_stopped(tokio::time::sleep(CHECKED_EVERY)).await.is_none() {
+                return;
             }
         }
     }

@@ -135,10 +135,7 @@ impl FrontEnd {
             let relayed = relay::relay(&mut arrival.stream, read, upstream, is_crowded, live).await;
             relayed.map_err(Close::Relay)
         };
-        let served = tokio::select! {
-            served = serving => served,
-            () = shutdown.stopped() => Err(Close::NoBroker),
-        };
+        let served = shutdown.run_until_stopped(serving).await.unwrap_or(Err(Close::NoBroker));
         match served {
             Ok(()) => tracing::debug!(%peer, "Kafka client left"),
             Err(error @ (Close::Frame(FrameError::Io(_)) | Close::Refused)) => {

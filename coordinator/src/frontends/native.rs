@@ -66,10 +66,8 @@ pub(crate) async fn serve(arrival: Arrival, service: Arc<Service>, shutdown: Shu
     let mut requests =
         Requests { stream, peer, read, has_any: Arc::clone(&has_spoken), accepts_progress: false };
     let deadline = Duration::from_millis(HELLO_DEADLINE_MS);
-    let hello = tokio::select! {
-        hello = tokio::time::timeout(deadline, requests.hello()) => hello,
-        () = shutdown.stopped() => return,
-    };
+    let hello = tokio::time::timeout(deadline, requests.hello());
+    let Some(hello) = shutdown.run_until_stopped(hello).await else { return };
     let hello = match hello {
         Ok(Ok(Some(hello))) => hello,
         Ok(Ok(None)) => return tracing::debug!(%peer, "connection closed before its hello"),
@@ -228,10 +226,7 @@ async fn serve_administrator(
         send(&mut sink, &hello).await?;
         admin::serve(stream, sink, read, service, administrator).await
     };
-    let served = tokio::select! {
-        served = serving => served,
-        () = shutdown.stopped() => return,
-    };
+    let Some(served) = shutdown.run_until_stopped(serving).await else { return };
     if let Err(error) = served {
         tracing::debug!(%peer, %error, "administrator's connection broke");
     }

@@ -53,10 +53,7 @@ where
     async move {
         let Some(mut connection) = opening.await else { return };
         let (peer, session_id, connection_id) = connection.names();
-        let ended = tokio::select! {
-            ended = connection.run() => ended,
-            () = shutdown.stopped() => Ok(()),
-        };
+        let ended = shutdown.run_until_stopped(connection.run()).await.unwrap_or(Ok(()));
         drop(connection);
         // As in ZooKeeper, the session keeps its full timeout, however the connection ended.
         service.connection_ended(session_id, connection_id, false);
@@ -79,10 +76,7 @@ where
     S: AsyncRead + AsyncWrite + Unpin + Send,
 {
     let peer = arrival.peer;
-    let opened = tokio::select! {
-        opened = handshake::open(arrival, &service) => opened,
-        () = shutdown.stopped() => return None,
-    };
+    let opened = shutdown.run_until_stopped(handshake::open(arrival, &service)).await?;
     match opened {
         Ok(opened) => {
             let opened = opened?;

@@ -93,13 +93,11 @@ impl Service {
     pub(crate) async fn remove_idle_nodes(&self, shutdown: &Shutdown) {
         let interval = Duration::from_millis(self.options.idle_check_interval_ms);
         loop {
-            tokio::select! {
-                () = tokio::time::sleep(interval) => {}
-                () = shutdown.stopped() => return,
+            if shutdown.run_until_stopped(tokio::time::sleep(interval)).await.is_none() {
+                return;
             }
-            tokio::select! {
-                () = self.remove_idle() => {}
-                () = shutdown.stopped() => return,
+            if shutdown.run_until_stopped(self.remove_idle()).await.is_none() {
+                return;
             }
         }
     }

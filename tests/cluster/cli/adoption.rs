@@ -15,6 +15,7 @@ use ottla_common::types::TopicPartition;
 use ottla_coordinator::server::{Config, Server};
 use ottla_metadata::config::BrokerConfig;
 use ottla_tests::brokers::Brokers;
+use ottla_tests::polling::Polling;
 use ottla_tests::process::{ottla_binary, run};
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -116,14 +117,8 @@ impl Site {
 
     /// Repeats a command until it succeeds, as after a start.
     async fn eventually(&self, line: &str) -> String {
-        let deadline = tokio::time::Instant::now() + TIMEOUT;
-        loop {
-            match self.ottla(line, "").await {
-                Ok(printed) => return printed,
-                Err(error) => assert!(tokio::time::Instant::now() < deadline, "{line}: {error}"),
-            }
-            tokio::time::sleep(Duration::from_millis(200)).await;
-        }
+        let what = format!("ottla {line} succeeds");
+        Polling::every_ms(200, TIMEOUT).until(&what, async || self.ottla(line, "").await).await
     }
 
     async fn until_in_sync(&self, topic: &str) {

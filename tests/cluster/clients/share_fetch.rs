@@ -22,6 +22,7 @@ use ottla_share::coordinator::StateCall;
 use ottla_share::coordinator::calls::{Initialize, Summarize};
 use ottla_share::state::{PartitionId, ShareKey};
 use ottla_tests::brokers::Brokers;
+use ottla_tests::polling::Polling;
 use ottla_tests::raw::RawClient;
 
 const TIMEOUT: Duration = Duration::from_secs(90);
@@ -44,14 +45,7 @@ fn add<T: Default>(list: &mut Vec<T>) -> &mut T {
 }
 
 async fn until<T>(what: &str, mut attempt: impl AsyncFnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
-        if let Some(found) = attempt().await {
-            return found;
-        }
-        assert!(Instant::now() < deadline, "timed out waiting until {what}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    Polling::every_ms(20, TIMEOUT).until(what, async || attempt().await.ok_or("nothing")).await
 }
 
 /// A cluster with the topic `jobs` of one partition, which the group `g` reads from offset 0.

@@ -22,6 +22,7 @@ use ottla_metadata::config::BrokerConfig;
 use ottla_operations::why::{Subject, WhyOptions, explain};
 use ottla_storage::dir::ownership::COORDINATORS_FILE;
 use ottla_testing::free_address;
+use ottla_tests::polling::Polling;
 use ottla_tests::process::{ottla_binary, printed, run};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -30,13 +31,8 @@ use tokio::net::TcpStream;
 /// Enough for a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
-    let waiting = async {
-        while !holds().await {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    tokio::time::timeout(TIMEOUT, waiting).await.expect(what);
+async fn until(what: &str, holds: impl AsyncFnMut() -> bool) {
+    Polling::every_ms(20, TIMEOUT).until_true(what, holds).await;
 }
 
 async fn get(address: SocketAddr, path: &str) -> String {

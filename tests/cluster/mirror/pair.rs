@@ -22,6 +22,7 @@ use ottla_protocol::record_batch::{RecordBatch, batches};
 use ottla_protocol::records::RecordLimits;
 use ottla_protocol::wire::Records;
 use ottla_tests::brokers::Brokers;
+use ottla_tests::polling::Polling;
 
 pub(super) const LINK: &str = "move";
 pub(super) const TOPIC: &str = "orders";
@@ -32,17 +33,8 @@ pub(super) const LIMITS: PromoteLimits =
     PromoteLimits { wait_ms: 120_000, quiet_ms: 0, pause_ms: 60_000 };
 
 /// Repeats `attempt` until it succeeds.
-pub(super) async fn retry<T, E: std::fmt::Debug>(
-    mut attempt: impl AsyncFnMut() -> Result<T, E>,
-) -> T {
-    let deadline = Instant::now() + Duration::from_secs(120);
-    loop {
-        match attempt().await {
-            Ok(value) => return value,
-            Err(error) => assert!(Instant::now() < deadline, "timed out: {error:#?}"),
-        }
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+pub(super) async fn retry<T, E: std::fmt::Debug>(attempt: impl AsyncFnMut() -> Result<T, E>) -> T {
+    Polling::every_ms(50, Duration::from_secs(120)).until("an attempt succeeds", attempt).await
 }
 
 /// Repeats `look` until it returns `expected`.

@@ -17,6 +17,7 @@ use ottla_protocol::messages::incremental_alter_configs::request::{
     AlterConfigsResource, AlterableConfig,
 };
 use ottla_tests::brokers::Brokers;
+use ottla_tests::polling::Polling;
 use ottla_tests::raw::RawClient;
 
 /// The timeout for everything that a test waits for.
@@ -61,11 +62,7 @@ async fn write(cluster: &Cluster, partition: i32, size: usize) -> ErrorCode {
 
 /// Waits until a broker applied a change that another broker accepted.
 async fn until(what: &str, condition: impl Fn() -> bool) {
-    let deadline = Instant::now() + TIMEOUT;
-    while !condition() {
-        assert!(Instant::now() < deadline, "timed out waiting until {what}");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    Polling::every_ms(10, TIMEOUT).until_true(what, async || condition()).await;
 }
 
 /// Opens a connection. Returns it if the broker answers a request.

@@ -18,6 +18,7 @@ use ottla_protocol::messages::offset_commit::request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
 use ottla_tests::brokers::Brokers;
+use ottla_tests::polling::Polling;
 use ottla_tests::process::{ottla_binary, printed};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -46,15 +47,11 @@ struct Site {
 }
 
 async fn until<T: PartialEq + std::fmt::Debug>(expected: T, read: impl AsyncFn() -> T) {
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
+    let look = async || {
         let found = read().await;
-        if found == expected {
-            return;
-        }
-        assert!(Instant::now() < deadline, "expected {expected:?}, found {found:?}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+        if found == expected { Ok(()) } else { Err(found) }
+    };
+    Polling::every_ms(50, TIMEOUT).until(&format!("it is {expected:?}"), look).await;
 }
 
 impl Site {

@@ -20,6 +20,7 @@ use ottla_protocol::messages::sasl_handshake::SaslHandshakeRequest;
 use ottla_storage::dir::log_dirs::LogDir;
 use ottla_storage::error::StorageError;
 use ottla_tests::brokers::Brokers;
+use ottla_tests::polling::Polling;
 
 /// The timeout for everything that a test waits for.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -45,12 +46,7 @@ async fn three(properties: &[(&str, &str)]) -> Brokers {
 
 /// Polls until the condition is true.
 async fn until(mut condition: impl FnMut() -> bool, what: &str) {
-    let met = async {
-        while !condition() {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
-    assert!(tokio::time::timeout(TIMEOUT, met).await.is_ok(), "timed out waiting until {what}");
+    Polling::every_ms(5, TIMEOUT).until_true(what, async || condition()).await;
 }
 
 /// Whether all partitions have a leader and `count` in-sync replicas in a broker's image.

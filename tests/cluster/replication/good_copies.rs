@@ -13,6 +13,7 @@ use ottla_client::admin::{Admin, ConfigChange, ConfigResource, NewTopic};
 use ottla_client::cluster::{Cluster, ClusterOptions};
 use ottla_client::producer::{Acks, Producer, ProducerOptions, ProducerRecord};
 use ottla_tests::brokers::Brokers;
+use ottla_tests::polling::Polling;
 use ottla_tests::process::{DevProcess, printed};
 
 /// The timeout for everything that a test waits for.
@@ -42,12 +43,7 @@ async fn connect(brokers: &Brokers) -> Cluster {
 }
 
 async fn until(mut condition: impl FnMut() -> bool, what: &str) {
-    let met = async {
-        while !condition() {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
-    assert!(tokio::time::timeout(TIMEOUT, met).await.is_ok(), "timed out waiting until {what}");
+    Polling::every_ms(5, TIMEOUT).until_true(what, async || condition()).await;
 }
 
 /// Waits until a broker's `/health` has a warning with this text.

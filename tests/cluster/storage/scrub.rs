@@ -18,6 +18,7 @@ use ottla_protocol::messages::fetch::response::PartitionData;
 use ottla_protocol::record_batch::{BATCH_HEADER_SIZE, batches};
 use ottla_storage::disk::files::{FaultHook, FileOperation, FileSystem, Verdict};
 use ottla_tests::brokers::Brokers;
+use ottla_tests::polling::Polling;
 
 use super::log_dirs::{TIMEOUT, TOPIC, connect, send, values};
 use super::unusable::{topic_on, until_problems};
@@ -121,15 +122,12 @@ impl Site {
     }
 
     async fn until(&self, what: &str, is_met: impl Fn() -> bool) {
-        let deadline = Instant::now() + TIMEOUT;
-        while !is_met() {
-            assert!(Instant::now() < deadline, "timed out waiting for {what}");
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
+        Polling::every_ms(100, TIMEOUT).until_true(what, async || is_met()).await;
     }
 
     async fn stop_when_intact(self) {
-        self.until("repairs", || (1..=3).all(|id| self.content(id, "log") == self.intact)).await;
+        self.until("all are repaired", || (1..=3).all(|id| self.content(id, "log") == self.intact))
+            .await;
         let admin = Admin::new(connect(&self.brokers.bootstrap()).await);
         until_problems(&admin, &[]).await;
         assert_eq!(values(admin.cluster(), RECORDS).await, (0..RECORDS).collect::<Vec<_>>());
@@ -207,7 +205,7 @@ async fn a_new_replica_makes_its_leader_find_the_damage_and_copies_none() {
     }
     let plan = [(TopicPartition::new(TOPIC, 0), Some((1..=3).map(BrokerId).collect()))].into();
     site.admin.alter_partition_reassignments(&plan).await.unwrap().remove(0).1.unwrap();
-    site.until("the new replica", || site.content(3, "log") == site.intact).await;
+    site.until("the new replica is whole", || site.content(3, "log") == site.intact).await;
     // The leader may have handed over before the rest was read.
     site.scrub().await;
     site.stop_when_intact().await;
@@ -241,8 +239,10 @@ async fn the_periodic_scrub_continues_where_it_was_and_repairs_unasked() {
     site.brokers.set_property("log.scrub.interval.ms", Some("1000"));
     site.brokers.set_property("log.scrub.io.max.bytes.per.second", Some("1048576"));
     site.brokers.start_broker(3).await.unwrap();
-    site.until("a repair", || site.brokers.broker(3).parts().metrics.repaired_ranges.get() > 0)
-        .await;
+    site.until("a range is repaired", || {
+        site.brokers.broker(3).parts().metrics.repaired_ranges.get() > 0
+    })
+    .await;
     let oldest = std::fs::read(&site.files(3, "log")[0]).unwrap();
     assert!(site.intact.starts_with(&oldest), "a new round would reach the oldest segment last");
     site.stop_when_intact().await;

@@ -17,6 +17,7 @@ use ottla_common::trash_requests::RestoreOptions;
 use ottla_common::types::{BrokerId, TopicPartition};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_tests::brokers::Brokers;
+use ottla_tests::polling::Polling;
 
 /// The timeout for everything that a test waits for.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -30,12 +31,7 @@ async fn connect(brokers: &Brokers) -> Admin {
 }
 
 async fn until(what: &str, mut condition: impl FnMut() -> bool) {
-    let met = async {
-        while !condition() {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    };
-    assert!(tokio::time::timeout(TIMEOUT, met).await.is_ok(), "timed out waiting until {what}");
+    Polling::every_ms(10, TIMEOUT).until_true(what, async || condition()).await;
 }
 
 fn first() -> TopicPartition {

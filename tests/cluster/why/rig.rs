@@ -17,6 +17,7 @@ use ottla_protocol::messages::fetch::FetchRequest;
 use ottla_protocol::messages::fetch::request::{FetchPartition, FetchTopic};
 use ottla_storage::disk::files::{FaultHook, FileOperation, FileSystem, Verdict};
 use ottla_tests::brokers::Brokers;
+use ottla_tests::polling::Polling;
 
 pub(super) const TIMEOUT: Duration = Duration::from_secs(120);
 pub(super) const TOPIC: &str = "orders";
@@ -88,17 +89,8 @@ pub(super) async fn connect(brokers: &Brokers, client: ClientOptions) -> Cluster
 }
 
 /// Repeats `attempt` until it succeeds.
-pub(super) async fn retry<T, E: std::fmt::Debug>(
-    mut attempt: impl AsyncFnMut() -> Result<T, E>,
-) -> T {
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
-        match attempt().await {
-            Ok(value) => return value,
-            Err(error) => assert!(Instant::now() < deadline, "timed out: {error:#?}"),
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+pub(super) async fn retry<T, E: std::fmt::Debug>(attempt: impl AsyncFnMut() -> Result<T, E>) -> T {
+    Polling::every_ms(100, TIMEOUT).until("an attempt succeeds", attempt).await
 }
 
 /// The patience grows with the test's time. So on a slow machine, what the test does at each step

@@ -143,12 +143,7 @@ impl Parts {
         work: impl Future<Output = T> + Send + 'static,
     ) -> JoinHandle<Option<T>> {
         let shutdown = self.background.clone();
-        self.background.spawn_isolated(async move {
-            tokio::select! {
-                () = shutdown.stopped() => None,
-                result = work => Some(result),
-            }
-        })
+        self.background.spawn_isolated(async move { shutdown.run_until_stopped(work).await })
     }
 
     pub fn new(

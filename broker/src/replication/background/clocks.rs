@@ -35,12 +35,13 @@ impl ClockComparison {
     pub(crate) async fn run(self, shutdown: Shutdown) {
         let mut rounds = tokio::time::interval(CLOCK_COMPARISON_INTERVAL);
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        loop {
-            tokio::select! {
-                () = shutdown.stopped() => return,
-                () = async { rounds.tick().await; self.compare().await } => {}
+        let comparing = async {
+            loop {
+                rounds.tick().await;
+                self.compare().await;
             }
-        }
+        };
+        shutdown.run_until_stopped(comparing).await;
     }
 
     async fn compare(&self) {

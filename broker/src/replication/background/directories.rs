@@ -161,14 +161,10 @@ impl DirectoryRecord {
     /// Advances the generations periodically until shutdown.
     pub(crate) async fn run(self, shutdown: Shutdown) {
         loop {
-            tokio::select! {
-                () = shutdown.stopped() => return,
-                () = tokio::time::sleep(INTERVAL) => {}
+            if shutdown.run_until_stopped(tokio::time::sleep(INTERVAL)).await.is_none() {
+                return;
             }
-            let advanced = tokio::select! {
-                () = shutdown.stopped() => return,
-                advanced = self.advance() => advanced,
-            };
+            let Some(advanced) = shutdown.run_until_stopped(self.advance()).await else { return };
             if let Err(error) = advanced {
                 debug!(%error, "the generations of the log directories are not on record yet");
             }

@@ -53,10 +53,7 @@ impl DiskWatch {
         }
         let shutdown = background.clone();
         background.spawn(async move {
-            tokio::select! {
-                () = shutdown.stopped() => {}
-                () = self.keep_reporting() => {}
-            }
+            shutdown.run_until_stopped(self.keep_reporting()).await;
         });
     }
 

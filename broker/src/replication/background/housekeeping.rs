@@ -28,9 +28,8 @@ async fn maintain_logs(
     // The slow first part of a checkpoint, which housekeeping does not wait for.
     let mut emptying: Option<tokio::task::JoinHandle<()>> = None;
     loop {
-        tokio::select! {
-            () = shutdown.stopped() => break,
-            _ = rounds.tick() => {}
+        if shutdown.run_until_stopped(rounds.tick()).await.is_none() {
+            break;
         }
         let replicas = replicas.clone();
         let is_checkpoint_due = match emptying.take_if(|task| task.is_finished()) {

@@ -100,15 +100,14 @@ impl IsrKeeper {
             let partitions = tokio::select! {
                 () = shutdown.stopped() => return,
                 () = self.replicas.failed().added.notified() => {
-                    tokio::select! {
-                        () = shutdown.stopped() => return,
-                        () = self.leave_failed() => continue,
+                    if shutdown.run_until_stopped(self.leave_failed()).await.is_none() {
+                        return;
                     }
+                    continue;
                 }
                 _ = rounds.tick() => {
-                    tokio::select! {
-                        () = shutdown.stopped() => return,
-                        () = self.leave_failed() => {}
+                    if shutdown.run_until_stopped(self.leave_failed()).await.is_none() {
+                        return;
                     }
                     let all = self.replicas.all();
                     all.iter().for_each(|partition| partition.replica().share_compaction());
@@ -121,9 +120,8 @@ impl IsrKeeper {
             let changes = self.due(&partitions);
             note_awaiting(awaiting, &partitions);
             for batch in changes.chunks(ISR_CHANGES_PER_MULTI_MAX) {
-                tokio::select! {
-                    () = shutdown.stopped() => return,
-                    () = self.write(batch) => {}
+                if shutdown.run_until_stopped(self.write(batch)).await.is_none() {
+                    return;
                 }
             }
         }

@@ -82,10 +82,7 @@ impl LogAudit {
                 }
             }
         };
-        tokio::select! {
-            () = shutdown.stopped() => {}
-            () = rounds => {}
-        }
+        shutdown.run_until_stopped(rounds).await;
     }
 
     /// Handles the latest image. The first round must complete before the broker registers.

@@ -27,10 +27,7 @@ pub(crate) struct Redirection {
 
 impl Redirection {
     pub(crate) async fn run(self, shutdown: Shutdown) {
-        tokio::select! {
-            () = shutdown.stopped() => {}
-            () = self.keep_checking() => {}
-        }
+        shutdown.run_until_stopped(self.keep_checking()).await;
     }
 
     async fn keep_checking(&self) {

@@ -166,14 +166,10 @@ impl Fetcher {
 
     async fn fetch_until(&self, shutdown: Shutdown) {
         loop {
-            tokio::select! {
-                () = shutdown.stopped() => return,
-                () = self.has_work() => {}
+            if shutdown.run_until_stopped(self.has_work()).await.is_none() {
+                return;
             }
-            let ended = tokio::select! {
-                () = shutdown.stopped() => return,
-                ended = self.fetch() => ended,
-            };
+            let Some(ended) = shutdown.run_until_stopped(self.fetch()).await else { return };
             let Err(error) = ended else { continue };
             match &error {
                 FetchError::Refused(_)
@@ -186,9 +182,8 @@ impl Fetcher {
                     debug!(leader = %self.leader, %error, "cannot follow");
                 }
             }
-            tokio::select! {
-                () = shutdown.stopped() => return,
-                () = tokio::time::sleep(RECONNECT_PAUSE) => {}
+            if shutdown.run_until_stopped(tokio::time::sleep(RECONNECT_PAUSE)).await.is_none() {
+                return;
             }
         }
     }

@@ -34,9 +34,8 @@ async fn drive_commits(committer: Arc<JournalCommitter>, shutdown: Shutdown) {
             committer.drive();
         }
     };
-    tokio::select! {
-        () = drive => {}
-        () = shutdown.stopped() => committer.set_driver(None),
+    if shutdown.run_until_stopped(drive).await.is_none() {
+        committer.set_driver(None);
     }
 }
 

@@ -55,9 +55,10 @@ where
     let mut handshakes = PendingHandshakes::default();
     let mut number = 0;
     loop {
-        let (stream, peer, _permit) = tokio::select! {
-            accepted = listener.accept() => accepted,
-            () = shared.shutdown.stopped() => return,
+        let Some((stream, peer, _permit)) =
+            shared.shutdown.run_until_stopped(listener.accept()).await
+        else {
+            return;
         };
         // Protected mode: a port without authentication serves only this machine.
         if !shared.options.security.guard.admits(&stream, peer) {
@@ -115,10 +116,8 @@ async fn greet<M: WireMessage, R: Receiver<M>>(
             handshake::accept(&mut stream, &side, &shared.older_members, address_of).await?;
         Ok::<_, HandshakeError>((stream, dialler))
     };
-    let greeted = tokio::select! {
-        greeted = tokio::time::timeout(deadline, greeted) => greeted,
-        () = shared.shutdown.stopped() => return None,
-    };
+    let greeted =
+        shared.shutdown.run_until_stopped(tokio::time::timeout(deadline, greeted)).await?;
     let login_log = &shared.options.security.login_log;
     let attempt = LoginAttempt { host: peer.ip(), mechanism: "peer", user: None };
     match greeted {

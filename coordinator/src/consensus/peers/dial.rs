@@ -52,10 +52,7 @@ where
                 }
             }
         };
-        let was_connected = tokio::select! {
-            was_connected = attempt => was_connected,
-            () = shutdown.stopped() => return,
-        };
+        let Some(was_connected) = shutdown.run_until_stopped(attempt).await else { return };
         failures = if was_connected { 0 } else { failures.saturating_add(1) };
         if failures >= UNLISTED_FAILURES_MAX && owner.forget_unlisted(to) {
             return;
@@ -63,9 +60,8 @@ where
         drop(owner);
         pause_ms = if was_connected { PAUSE_MIN_MS } else { (2 * pause_ms).min(PAUSE_MAX_MS) };
         let pause = Duration::from_millis(fastrand::u64(pause_ms / 2..=pause_ms));
-        tokio::select! {
-            () = tokio::time::sleep(pause) => {}
-            () = shutdown.stopped() => return,
+        if shutdown.run_until_stopped(tokio::time::sleep(pause)).await.is_none() {
+            return;
         }
     }
 }

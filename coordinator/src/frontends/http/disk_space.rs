@@ -58,10 +58,7 @@ impl DiskSpace {
                 _ => {}
             }
             was_low = warning.is_some();
-            tokio::select! {
-                () = shutdown.stopped() => {}
-                () = tokio::time::sleep(CHECKED_EVERY) => {}
-            }
+            shutdown.run_until_stopped(tokio::time::sleep(CHECKED_EVERY)).await;
         }
     }
 }
