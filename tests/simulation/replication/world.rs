@@ -8,7 +8,8 @@
 //! lose unflushed records, the messages, which may be late or lost, the tree with its versions and
 //! registrations, and what [`Partition`](ottla_broker::replication::partition) does around the
 //! product's code. [`fetching`] and [`serving`] run the rules of the pipeline, and [`repairs`]
-//! those for the repair of [`damage`].
+//! those for the repair of [`damage`], which also runs the rule for cutting a log that lacks
+//! records.
 //!
 //! An image is a broker's copy of the tree, which may lag. A broker's lease is the time until which
 //! its session is certainly alive. A broker epoch is the zxid of the broker's registration.
@@ -47,6 +48,7 @@ use ottla_broker::replication::rules::settings::{Durability, PartitionSettings};
 use ottla_common::cluster_tree::{DiskReport, ImpairmentReport, PartitionState};
 use ottla_common::types::{BrokerEpoch, BrokerId, Uuid, Zxid};
 use ottla_metadata::image::{BrokerImage, MetadataImage, PartitionImage, TopicImage};
+use ottla_storage::formats::checkpoints::OffsetRange;
 use ottla_storage::formats::leader_epochs::{EpochEnd, LeaderEpochs};
 
 use crate::{ReplicationBug, Simulation};
@@ -121,6 +123,8 @@ struct Log {
     cuts: u64,
     /// By offset.
     damage: BTreeMap<usize, Damage>,
+    /// The ranges that this replica has given up itself, in order.
+    missing: Vec<OffsetRange>,
     /// The leader epochs up to here are in their own file.
     recovery_point: usize,
 }
@@ -162,6 +166,8 @@ impl Log {
         self.checkpoint = self.checkpoint.min(offset);
         self.recovery_point = self.recovery_point.min(offset);
         self.damage.retain(|damaged, _| *damaged < offset);
+        let end = self.end();
+        self.missing.retain(|range| range.first < end);
         self.cuts += 1;
     }
 

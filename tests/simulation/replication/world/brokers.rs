@@ -122,6 +122,7 @@ impl ReplicationWorld {
         if let Some(state) = partition.as_ref().filter(|_| !is_stalled) {
             // A follower tells its old leader if the leader epoch has changed.
             self.leave(at, state);
+            self.refetch_missing(at, state);
         }
         let truncates = self.has_bug(ReplicationBug::TruncateToHighWatermark);
         let mirror_bug = self.mirror_bug();

@@ -6,6 +6,8 @@
 
 use std::ops::Range;
 
+use ottla_broker::replication::rules::refetch::{Refetch, ReplicaLosses, refetch};
+
 use super::*;
 
 /// One seed in this many has damage.
@@ -84,6 +86,12 @@ impl Log {
         }
     }
 
+    pub(super) fn give_up(&mut self, offset: usize) {
+        self.damage.insert(offset, Damage::Missing);
+        self.missing.push(OffsetRange { first: offset as i64, next: offset as i64 + 1 });
+        self.missing.sort_by_key(|range| range.first);
+    }
+
     pub(super) fn mark(&mut self, offsets: Range<usize>, damage: Damage) {
         self.damage.extend(offsets.map(|offset| (offset, damage)));
     }
@@ -152,6 +160,32 @@ impl ReplicationWorld {
             unstored.for_each(|at| log.records[at].epoch = log.records[at - 1].epoch);
             log.mark(range.clone(), Damage::Placeholder { first: range.start });
             self.trace(|| format!("{id} has a placeholder for {range:?}"));
+        }
+    }
+
+    /// Cuts a log that lacks records, if the product's rule says so for this state.
+    pub(super) fn refetch_missing(&mut self, at: usize, state: &PartitionImage) {
+        let Broker { id, ref log, ref role, .. } = self.brokers[at];
+        let (leader_epoch, has_leader) = match role {
+            Role::Leader { leadership, .. } => (leadership.leader_epoch(), true),
+            Role::Follower { epoch, leader } => (*epoch, leader.is_some()),
+        };
+        let replica = ReplicaLosses {
+            broker_id: id,
+            leader_epoch,
+            has_leader,
+            missing: &log.missing,
+            log_end_offset: log.end(),
+            is_compacted: false,
+        };
+        let offset = match refetch(&replica, state) {
+            Refetch::Nothing => return,
+            Refetch::FromFirstLoss => log.missing[0].first,
+            Refetch::Everything => 0,
+        };
+        if let Some(offset) = self.cut_with_damage(at, offset) {
+            self.brokers[at].log.truncate(offset);
+            self.trace(|| format!("{id} cuts its log at {offset}, to fetch missing records"));
         }
     }
 

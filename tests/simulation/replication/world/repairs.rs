@@ -203,7 +203,7 @@ impl ReplicationWorld {
                 self.brokers[at].log.damage.remove(&offset);
             } else {
                 self.check_dropped(at, offset..offset + 1);
-                self.brokers[at].log.damage.insert(offset, Damage::Missing);
+                self.brokers[at].log.give_up(offset);
             }
         }
     }
