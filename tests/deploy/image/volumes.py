@@ -154,10 +154,11 @@ def one_of_two_disks_has_failed() -> None:
     assert "cannot write to /failed" in Container.start(flags).until_logged().log()
 
 
+OWN = ["/var/lib/ottla", "/var/lib/ottla/data"]
 MOUNTS = {
-    "": [DATA, "/var/lib/kafka", "/bitnami", "/bitnami/kafka", "/tmp/kraft-combined-logs", "/tmp/kafka-logs", "/var/lib/ottla"],
+    "": [DATA, "/var/lib/kafka", "/bitnami", "/bitnami/kafka", "/tmp/kraft-combined-logs", "/tmp/kafka-logs", *OWN],
     BITNAMI: ["/bitnami/kafka/data", DATA],
-    MEMBER: ["/data", "/var/lib/zookeeper", "/var/lib/zookeeper/data", "/bitnami", "/var/lib/ottla"],
+    MEMBER: ["/data", "/var/lib/zookeeper", "/var/lib/zookeeper/data", "/bitnami", *OWN],
     "-e ZOOKEEPER_CLIENT_PORT=2181": ["/var/lib/zookeeper/data", "/data"],
     "-e ALLOW_ANONYMOUS_LOGIN=yes": ["/bitnami/zookeeper", "/data"],
 }
