@@ -2,7 +2,7 @@
 //! the next coordinator knows of them.
 
 use std::fmt::Debug;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::alter_share_group_offsets::AlterShareGroupOffsetsRequest;

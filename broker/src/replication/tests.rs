@@ -224,7 +224,7 @@ async fn a_broker_cannot_go_on_without_any_directory() {
     let folders = [ottla_testing::folder(), ottla_testing::folder()];
     let paths = folders.each_ref().map(|folder| folder.path().to_owned());
     let logs = LogManager::open(LogManagerConfig::new(paths.into(), BROKER), 0).unwrap();
-    let (replicas, mut applier) = replicas_on(&logs);
+    let (replicas, _) = replicas_on(&logs);
     let cause = StorageError::NoDirectory { what: "the story".to_owned() };
     logs.dirs()[0].fail(&cause);
     assert!(replicas.every_dir_failed().now_or_never().is_none());

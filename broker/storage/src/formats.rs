@@ -1,5 +1,5 @@
 //! The small text files that Kafka keeps beside its logs, and how they are read and replaced.
 
-pub(crate) mod checkpoints;
+pub mod checkpoints;
 pub mod leader_epochs;
 pub mod meta_properties;

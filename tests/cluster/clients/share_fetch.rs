@@ -1,7 +1,7 @@
 //! ShareFetch and ShareAcknowledge against real brokers. The tests initialize share partitions
 //! themselves, as the group coordinator would.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ottla_broker::admin::TopicSpec;
 use ottla_broker::admin::acls::AclChange;

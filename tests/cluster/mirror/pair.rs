@@ -1,7 +1,7 @@
 //! Two clusters, and what the tests do to either.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_client::admin::{Admin, ConfigChange, ConfigResource, NewTopic};

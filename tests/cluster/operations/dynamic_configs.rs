@@ -1,7 +1,7 @@
 //! Dynamic broker configuration (KIP-226): a change takes effect before the response, is described
 //! with its source and survives a restart.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ottla_broker::admin::TopicSpec;
 use ottla_client::admin::{

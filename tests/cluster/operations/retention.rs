@@ -3,7 +3,7 @@
 mod named_groups;
 
 use std::process::Output;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ottla_client::admin::{Admin, NewTopic};
 use ottla_client::cluster::{Cluster, ClusterOptions};
