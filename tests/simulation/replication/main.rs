@@ -115,11 +115,13 @@ pub enum ReplicationBug {
     WidenedCut,
     /// A range of which others have only a part is given up as a whole.
     GiveUpWholeRange,
+    /// A replica cuts its log to fetch missing records, although it is in sync or eligible.
+    CutAsMember,
 }
 
 impl ReplicationBug {
     /// Each with its label.
-    const ALL: [(&str, Self); 32] = [
+    const ALL: [(&str, Self); 33] = [
         ("S1", Self::IgnoreMinIsr),
         ("S2", Self::TruncateToHighWatermark),
         ("S3", Self::TruncateOnce),
@@ -152,6 +154,7 @@ impl ReplicationBug {
         ("own", Self::HiddenEpoch),
         ("own", Self::WidenedCut),
         ("own", Self::GiveUpWholeRange),
+        ("own", Self::CutAsMember),
     ];
 
     fn needs_damage(self) -> bool {
@@ -167,6 +170,7 @@ impl ReplicationBug {
                 | Self::HiddenEpoch
                 | Self::WidenedCut
                 | Self::GiveUpWholeRange
+                | Self::CutAsMember
         )
     }
 }

@@ -4,6 +4,7 @@
 //! A log that restarts with missing records is not simulated: one that has lost its end, or the
 //! start of a leader epoch. In the product it leaves the ISR, like one that has lost its disk.
 
+use std::borrow::Cow;
 use std::ops::Range;
 
 use ottla_broker::replication::rules::refetch::{Refetch, ReplicaLosses, refetch};
@@ -166,6 +167,14 @@ impl ReplicationWorld {
     /// Cuts a log that lacks records, if the product's rule says so for this state.
     pub(super) fn refetch_missing(&mut self, at: usize, state: &PartitionImage) {
         let Broker { id, ref log, ref role, .. } = self.brokers[at];
+        let mut state = Cow::Borrowed(state);
+        if self.has_bug(ReplicationBug::CutAsMember) {
+            state.to_mut().isr.clear();
+        } else if state.elr.contains(&id) {
+            // The product's election compares the logs, and takes one with losses out of the ELR.
+            // That is not simulated.
+            return;
+        }
         let (leader_epoch, has_leader) = match role {
             Role::Leader { leadership, .. } => (leadership.leader_epoch(), true),
             Role::Follower { epoch, leader } => (*epoch, leader.is_some()),
@@ -178,7 +187,7 @@ impl ReplicationWorld {
             log_end_offset: log.end(),
             is_compacted: false,
         };
-        let offset = match refetch(&replica, state) {
+        let offset = match refetch(&replica, &state) {
             Refetch::Nothing => return,
             Refetch::FromFirstLoss => log.missing[0].first,
             Refetch::Everything => 0,
