@@ -42,7 +42,8 @@ def groups_of(new_files: list[str]) -> list[Group]:
 
 def commands(group: Group, new_files: list[str], tools: Path, cache: Path) -> list[list[str | Path]]:
     mypy: list[str | Path] = [tools / "mypy", "--strict", "--no-error-summary", "--cache-dir", cache / f"mypy-{group.name}"]
-    found = [[*mypy, *group.mypy, *group.files]]
+    # Without the option, all scripts without an extension would be the module __main__.
+    found = [[*mypy, "--scripts-are-modules", *group.mypy, *group.files]]
     if files := [file for file in group.files if file in new_files]:
         options = ["--quiet", "--no-cache", *(f"--config={setting}" for setting in (HERE / "ruff.toml", *group.ruff))]
         found += [[tools / "ruff", "check", *options, *files], [tools / "ruff", "format", "--diff", *options, *files]]
