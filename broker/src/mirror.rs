@@ -80,7 +80,7 @@ impl Mirrors {
         }
     }
 
-    /// The links of the latest image. Starts those that are new, and stops those that are gone.
+    /// The links of the current image. Starts those that are new, and stops those that are gone.
     fn links(self: &Arc<Self>) -> Vec<Arc<Link>> {
         let mut links = self.links.lock();
         let image = self.local.image.load();

@@ -280,7 +280,7 @@ fn throttles(
     Throttles::new(rate(|rates| rates.leader_rate), rate(|rates| rates.follower_rate), &planned)
 }
 
-/// Reads one of the rates from the latest image whenever it is called.
+/// Reads one of the rates from the current image whenever it is called.
 fn rate_source(
     dynamic: &DynamicConfig,
     image: &ImageHandle,

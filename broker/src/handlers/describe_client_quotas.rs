@@ -141,7 +141,7 @@ fn invalid<T>(text: impl Into<String>) -> Result<T, Refusal> {
 }
 
 fn entries(context: &Context, filter: &Filter<'_>) -> Vec<EntryData> {
-    // Use the latest image: the previous request may have set a quota.
+    // Use the current image: the previous request may have set a quota.
     let image = context.parts.image.load();
     let mut entries = Vec::new();
     for (entity, overrides) in image.quota_overrides() {

@@ -41,7 +41,7 @@ pub(crate) async fn handle(context: Context, request: ElectLeadersRequest) -> El
         UNCLEAN => ElectionType::Unclean,
         _ => return refused(ErrorCode::InvalidRequest),
     };
-    // Use the latest image: the previous request may have changed it.
+    // Use the current image: the previous request may have changed it.
     let image = context.parts.image.load();
     let names_all = request.topic_partitions.is_none();
     let asked = match request.topic_partitions {

@@ -261,7 +261,7 @@ impl<M: StateMachine> Runtime<M> {
     fn notify_topics_changed(&self, changes: &TopicChanges) {
         let shards: Vec<_> = self.shards.read().values().cloned().collect();
         for shard in shards {
-            // A shard that is still loading starts with the latest image.
+            // A shard that is still loading starts with the current image.
             let was_active = shard.is_active();
             let notified = shard.turn(&self.turn_context(), |machine, turn| {
                 machine.topics_changed(changes, turn);

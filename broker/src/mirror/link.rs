@@ -192,7 +192,7 @@ impl Link {
         self.stopping.stop();
     }
 
-    /// The link in the latest image.
+    /// The link in the current image.
     pub(super) fn value(&self) -> Option<Arc<MirrorLink>> {
         self.local.image.load().mirrors.link(&self.name).cloned()
     }

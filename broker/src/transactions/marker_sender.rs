@@ -324,7 +324,7 @@ impl EventLoop {
         if needs_producer_id && self.awaiting_producer_id.insert(state_partition) {
             self.tasks.spawn(self.parts.clone().supply_producer_id(state_partition).boxed());
         }
-        // Always the latest image: an older one may lack a topic that was created during the
+        // Always the current image: an older one may lack a topic that was created during the
         // transaction, whose markers would then be late.
         let image = self.parts.image.load();
         for job in markers {

@@ -10,7 +10,7 @@
 //! | [`UnstableTransactions`] | what holds back the last stable offset | briefly |
 //! | [`LogSync`] | flushes and checkpoints | its own, held during a flush; appends continue |
 //! | [`CleaningState`] | whether compaction may touch the log | briefly |
-//! | [`LogDamage`] | the lost records; why repairs failed | briefly, changed under the writer's |
+//! | [`LogDamage`] | the lost records; why repairs failed | briefly; the writer's for its files |
 //! | [`LogFolder`] | the place on disk; whether the log is closed | briefly |
 //!
 //! Replication sees only the `pub` methods; [`Log::offsets`] and [`Log::producer_figures`] give it
@@ -21,8 +21,9 @@
 //!
 //! These words describe damage:
 //!
-//! - A segment is **suspect** after a read has failed, until a check has read all of it.
-//! - Batches are **damaged** if a check has found them invalid. Readers stop before them.
+//! - A segment is **suspect** from a failed read or a repair in place until its next check.
+//! - Batches are **damaged** if a check has found them invalid. Readers stop before them. A log is
+//!   damaged if it has such batches, or awaits records.
 //! - Records are **awaited** if an empty batch, a *placeholder*, has replaced their damaged bytes
 //!   and another replica may supply them. Readers stop there too.
 //! - Records are **missing** if the log has lost them and does not await them. Readers pass over

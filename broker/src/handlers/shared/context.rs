@@ -254,8 +254,8 @@ impl Context {
         Self { image: self.parts.image.load_for_routing(), ..self }
     }
 
-    /// Creates an internal topic unless it exists. Returns the context with the latest image, which
-    /// may lack the topic if the creation failed or takes long.
+    /// Creates an internal topic unless it exists. Returns the context with the current image,
+    /// which may lack the topic if the creation failed or takes long.
     pub(crate) async fn with_internal_topic(self, topic: InternalTopic) -> Self {
         let ensuring = self.parts.admin.ensure_internal_topic(topic);
         if let Ok(Err(error)) = tokio::time::timeout(CREATION_TIMEOUT, ensuring).await {

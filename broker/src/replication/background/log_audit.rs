@@ -85,7 +85,7 @@ impl LogAudit {
         shutdown.run_until_stopped(rounds).await;
     }
 
-    /// Handles the latest image. The first round must complete before the broker registers.
+    /// Handles the current image. The first round must complete before the broker registers.
     pub(crate) async fn round(&mut self) -> Result<(), CoordinationClientError> {
         let (image, seen) = (self.inputs.image.load(), self.seen.clone());
         let mut due = Vec::new();

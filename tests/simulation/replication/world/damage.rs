@@ -1,8 +1,9 @@
 //! Records rot, and a scrub, a follower or a start finds them. A damaged record keeps its value, so
 //! that the invariants can tell which one it was; no simulated broker reads that value.
 //!
-//! A log that restarts with missing records is not simulated: one that has lost its end, or the
-//! start of a leader epoch. In the product it leaves the ISR, like one that has lost its disk.
+//! Records are missing only where a replica has given them up. A lost end, a lost start of a leader
+//! epoch and compaction are not simulated. Nor is what a start does with missing records: in the
+//! product the replica leaves the ISR and cuts its log, and here it keeps both until an election.
 
 use std::borrow::Cow;
 use std::ops::Range;
