@@ -46,17 +46,25 @@ class Namespaces:
         self.name = f"o{os.getpid()}x{next(ONE_AFTER_THE_OTHER)}"
         self.has_nft = shutil.which("nft") is not None
         self.places = places
-        run("ip", "link", "add", self.name, "type", "bridge")
+        # The bridge has a namespace too. In the host's, Docker's rules for forwarded packets would drop the nodes' traffic.
+        self.switch = f"{self.name}-switch"
+        run("ip", "netns", "add", self.switch)
+        run("ip", "-n", self.switch, "link", "add", "br0", "up", "type", "bridge")
+        self.plug_in(self.name, "host")
         run("ip", "address", "add", f"{self.subnet}.254/24", "dev", self.name)
         run("ip", "link", "set", self.name, "up")
         for place in places:
-            space, link = self.space(place), f"{self.name}p{NUMBERS[place[0]] + place[1]}"
+            space = self.space(place)
             run("ip", "netns", "add", space)
-            run("ip", "link", "add", link, "type", "veth", "peer", "name", "eth0", "netns", space)
-            run("ip", "link", "set", link, "master", self.name, "up")
+            self.plug_in("eth0", f"node{NUMBERS[place[0]] + place[1]}", "-n", space)
             run("ip", "-n", space, "address", "add", f"{self.ip(place)}/24", "dev", "eth0")
             run("ip", "-n", space, "link", "set", "eth0", "up")
             run("ip", "-n", space, "link", "set", "lo", "up")
+
+    def plug_in(self, link, port, *where):
+        """Connects a new link to a new port of the bridge. `where` are ip's options for the link's namespace."""
+        run("ip", *where, "link", "add", link, "type", "veth", "peer", "name", port, "netns", self.switch)
+        run("ip", "-n", self.switch, "link", "set", port, "master", "br0", "up")
 
     def space(self, place):
         return f"{self.name}-{place[0]}-{place[1]}"
@@ -123,6 +131,7 @@ class Namespaces:
         for place in self.places:
             subprocess.run(["ip", "netns", "delete", self.space(place)], check=False)
         subprocess.run(["ip", "link", "delete", self.name], check=False)
+        subprocess.run(["ip", "netns", "delete", self.switch], check=False)
 
 
 def best(places):
