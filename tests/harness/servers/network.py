@@ -49,11 +49,19 @@ class Namespaces:
         # The bridge has a namespace too. In the host's, Docker's rules for forwarded packets would drop the nodes' traffic.
         self.switch = f"{self.name}-switch"
         run("ip", "netns", "add", self.switch)
+        try:
+            self.connect()
+        except subprocess.CalledProcessError:
+            self.close()
+            raise
+
+    def connect(self):
+        """Creates the bridge, and plugs the host and a namespace for each place into it."""
         run("ip", "-n", self.switch, "link", "add", "br0", "up", "type", "bridge")
         self.plug_in(self.name, "host")
         run("ip", "address", "add", f"{self.subnet}.254/24", "dev", self.name)
         run("ip", "link", "set", self.name, "up")
-        for place in places:
+        for place in self.places:
             space = self.space(place)
             run("ip", "netns", "add", space)
             self.plug_in("eth0", f"node{NUMBERS[place[0]] + place[1]}", "-n", space)
