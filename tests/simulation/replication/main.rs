@@ -115,7 +115,7 @@ pub enum ReplicationBug {
     WidenedCut,
     /// A range of which others have only a part is given up as a whole.
     GiveUpWholeRange,
-    /// A replica cuts its log to fetch missing records, although it is in sync or eligible.
+    /// A replica cuts its log to fetch missing records, although it is in sync.
     CutAsMember,
 }
 

@@ -3,7 +3,8 @@
 //!
 //! Records are missing only where a replica has given them up. A lost end, a lost start of a leader
 //! epoch and compaction are not simulated. Nor is what a start does with missing records: in the
-//! product the replica leaves the ISR and cuts its log, and here it keeps both until an election.
+//! product the replica leaves the ISR and cuts its log if another one is known to be whole, and
+//! here it keeps both until an election.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -168,13 +169,14 @@ impl ReplicationWorld {
     /// Cuts a log that lacks records, if the product's rule says so for this state.
     pub(super) fn refetch_missing(&mut self, at: usize, state: &PartitionImage) {
         let Broker { id, ref log, ref role, .. } = self.brokers[at];
+        if state.elr.contains(&id) {
+            // Not simulated. The product's election takes a replica that reports losses out of the
+            // ELR. One that did not report stays eligible, and the rule cuts its log all the same.
+            return;
+        }
         let mut state = Cow::Borrowed(state);
         if self.has_bug(ReplicationBug::CutAsMember) {
             state.to_mut().isr.clear();
-        } else if state.elr.contains(&id) {
-            // The product's election compares the logs, and takes one with losses out of the ELR.
-            // That is not simulated.
-            return;
         }
         let (leader_epoch, has_leader) = match role {
             Role::Leader { leadership, .. } => (leadership.leader_epoch(), true),
