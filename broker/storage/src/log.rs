@@ -10,7 +10,7 @@
 //! | [`UnstableTransactions`] | what holds back the last stable offset | briefly |
 //! | [`LogSync`] | flushes and checkpoints | its own, held during a flush; appends continue |
 //! | [`CleaningState`] | whether compaction may touch the log | briefly |
-//! | [`LogDamage`] | the lost records; why repairs failed | briefly; the writer's for its files |
+//! | [`LogDamage`] | the lost records; why repairs failed | briefly; writes under the writer's |
 //! | [`LogFolder`] | the place on disk; whether the log is closed | briefly |
 //!
 //! Replication sees only the `pub` methods; [`Log::offsets`] and [`Log::producer_figures`] give it

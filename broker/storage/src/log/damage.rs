@@ -75,7 +75,7 @@ impl<'a> LogDamage<'a> {
             || self.log.segments.load().iter().any(|segment| segment.is_damaged())
     }
 
-    /// Whether a read has failed that no check has explained yet.
+    /// Whether a segment awaits a check, after a failed read or a repair in place.
     pub fn is_suspect(&self) -> bool {
         self.log.segments.load().iter().any(|segment| segment.is_suspect())
     }
