@@ -17,6 +17,7 @@ use crate::limits::PROPOSAL_BYTES_MAX;
 use crate::storage::commit_mark::CommitMark;
 use crate::storage::files::{FileOperation, Verdict};
 use crate::storage::wal::Wal;
+use crate::storage::wal_reader::SEGMENT_EXTENSION;
 use crate::storage::wal_record::{Entry, EntryKind};
 use crate::tree::Action;
 
@@ -202,7 +203,18 @@ async fn with_snapshots(folder: &TempDir) -> u64 {
         number += 1;
         assert!(number < 1_000_000, "no snapshots are taken");
     }
-    member.stop().await
+    let ensemble = member.ensemble.clone();
+    let digest = member.stop().await;
+    // A thread that outlives the member deletes the old segments.
+    let (log, first_index) = (folder.path().join("log"), ensemble.status().first_index);
+    drop(ensemble);
+    let deleted = async {
+        while Files::default().numbered(&log, SEGMENT_EXTENSION).unwrap()[0] < first_index {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), deleted).await.expect("old segments are deleted");
+    digest
 }
 
 fn newest_snapshots(folder: &Path) -> Vec<PathBuf> {
