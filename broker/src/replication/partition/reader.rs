@@ -19,6 +19,7 @@ use ottla_storage::log::Log;
 use ottla_storage::log::reader::LogReadError;
 
 use super::{Isolation, Partition, PartitionRead, ReadPurpose, ReadRefused, ReadRequest, Reader};
+use crate::error::storage_error_code;
 use crate::replication::rules::divergence::{LogEnd, divergence};
 use crate::replication::unified_log::remote_part::RemoteOutcome;
 
@@ -200,7 +201,7 @@ impl Partition {
                     let partition = self.topic_partition();
                     tracing::error!(%partition, %error, "cannot read the log");
                 }
-                Err(ErrorCode::KafkaStorageError.into())
+                Err(storage_error_code(&error).into())
             }
         }
     }

@@ -141,3 +141,15 @@ fn a_read_ends_with_the_batch_of_its_last_offset_or_returns_only_headers() {
     let request = ReadRequest { purpose: ReadPurpose::Headers, ..records_from(2 * BATCHES - 6) };
     assert_eq!(partition.read_blocking(request).unwrap().bytes().len(), 3 * BATCH_HEADER_SIZE);
 }
+
+#[test]
+fn a_request_that_finds_its_log_closed_reports_no_disk_failure() {
+    let folder = ottla_testing::folder();
+    let logs = logs_in(&folder);
+    let partition = filled(&logs, "t");
+    assert!(partition.read_blocking(fetch_from(0)).is_ok());
+    logs.close(0);
+    let refused = partition.read_blocking(fetch_from(0)).err().map(|refused| refused.code);
+    assert_eq!(refused, Some(ErrorCode::NotLeaderOrFollower));
+    assert_eq!(partition.delete_records_before(2), Err(ErrorCode::NotLeaderOrFollower));
+}

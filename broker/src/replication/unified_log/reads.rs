@@ -16,6 +16,7 @@ use ottla_storage::log::key_lookup::IndexShape;
 use ottla_storage::log::reader::{LogReadError, LogReadRequest};
 
 use super::UnifiedLog;
+use crate::error::storage_error_code;
 use crate::replication::outcome::{
     Isolation, MAX_TIMESTAMP, PartitionRead, ReadPurpose, ReadRequest, Reader, TimestampedOffset,
 };
@@ -123,7 +124,7 @@ impl UnifiedLog {
         found.map_err(|error| {
             let partition = &self.topic_partition;
             tracing::error!(%partition, %error, "cannot search by timestamp");
-            ErrorCode::KafkaStorageError
+            storage_error_code(&error)
         })
     }
 

@@ -14,6 +14,7 @@ use ottla_storage::error::StorageError;
 use ottla_storage::log::Log;
 
 use super::{MirrorCut, UnifiedLog};
+use crate::error::storage_error_code;
 use crate::replication::fetch_fields::LocalStart;
 use crate::replication::rules::divergence::LogEnd;
 
@@ -127,7 +128,7 @@ impl UnifiedLog {
         if !error.is_disk_full() {
             tracing::error!(partition = %self.topic_partition, %error, "cannot delete records");
         }
-        ErrorCode::KafkaStorageError
+        storage_error_code(error)
     }
 
     /// Whether a follower has to start over at the local start: it ends before that, or in an epoch

@@ -65,7 +65,7 @@ pub enum LogReadError {
     /// `OFFSET_OUT_OF_RANGE`.
     #[error("offset {offset} is not in the log, which has {log_start_offset}..{log_end_offset}")]
     OffsetOutOfRange { offset: i64, log_start_offset: i64, log_end_offset: i64 },
-    /// `KAFKA_STORAGE_ERROR`.
+    /// `KAFKA_STORAGE_ERROR`, or `NOT_LEADER_OR_FOLLOWER` if the log is closed.
     #[error(transparent)]
     Storage(#[from] StorageError),
 }
