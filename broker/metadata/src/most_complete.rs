@@ -5,7 +5,8 @@
 //! the state itself may be an old one. So every replica reports where its log ends, and:
 //!
 //! 1. Among the members without a known loss, the most complete log wins. Another replica wins only
-//!    if its log continues that one.
+//!    if its log continues that one. A leader epoch that only one batch has may be damaged, so it
+//!    does not outweigh a member that has other records there.
 //! 2. If all members have known losses, a replica wins that has everything that they should have.
 //!    A damaged member leads only if no other replica has any of what it lost.
 //! 3. If a log is newer than the tree, the members mean nothing and the most complete log wins.
@@ -69,9 +70,13 @@ fn compare(
     let mut awaited = partition.replicas.clone();
     awaited.retain(|broker| reports.iter().all(|(id, _)| id != broker));
     let mut sessions = None;
+    let is_eligible = |entry: &Entry| is_member(entry.0) && is_whole(entry);
+    let is_disputed = |entry: &Entry| {
+        reports.iter().any(|other| is_eligible(other) && disputes(&other.1, &entry.1))
+    };
     let winner = if is_tree_old {
         best(reports, |_| true)
-    } else if let Some(member) = best(reports, |entry| is_member(entry.0) && is_whole(entry)) {
+    } else if let Some(member) = best(reports, |entry| is_eligible(entry) && !is_disputed(entry)) {
         sessions = Some(1);
         match member.1.history {
             LogHistory::Running => awaited.retain(|id| is_member(*id) && is_live(*id)),
@@ -120,6 +125,13 @@ fn best(reports: &[Entry], condition: impl Fn(&Entry) -> bool) -> Option<Entry> 
 fn continues(longer: &ReportedLog, shorter: &ReportedLog) -> bool {
     longer.end > shorter.end
         && (longer.end.epoch == shorter.end.epoch || longer.epoch_start >= shorter.end.offset)
+}
+
+/// Whether `other` has an earlier epoch where `log` has an unconfirmed one.
+fn disputes(other: &ReportedLog, log: &ReportedLog) -> bool {
+    log.is_epoch_unconfirmed
+        && other.end.epoch < log.end.epoch
+        && other.end.offset > log.epoch_start
 }
 
 /// Rule 2. `None` if each choice would lose records that another replica has.

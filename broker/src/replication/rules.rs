@@ -9,6 +9,7 @@
 //! - [`conditions`] decides when a clock, or a link to another broker, has failed.
 //! - [`repair`] decides which replicas may supply the records for a damaged one, and
 //!   [`refetch`] when a log that lacks records is cut.
+//! - [`witnesses`] keeps one replica's damaged files from misleading the others.
 //! - `ownership` decides whether a log may be given up.
 //! - [`read_replica`] sends consumers to a follower in their rack.
 
@@ -23,3 +24,4 @@ pub mod refetch;
 pub mod repair;
 pub mod role;
 pub mod settings;
+pub mod witnesses;

@@ -42,6 +42,9 @@ pub struct ReportedLog {
     /// The first offset that the log is known to have lost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost_from: Option<i64>,
+    /// Only the last batch has the epoch in `end`, and no checksum covers that.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_epoch_unconfirmed: bool,
 }
 
 /// A page of what a broker has to say about its logs. Usually there is nothing, and no node.

@@ -14,7 +14,14 @@ fn log(broker: i32, offset: i64, history: LogHistory) -> Entry {
     let end = LogPosition { epoch: 1, offset };
     (
         BrokerId(broker),
-        ReportedLog { leader_epoch: 9, end, epoch_start: 0, history, lost_from: None },
+        ReportedLog {
+            leader_epoch: 9,
+            end,
+            epoch_start: 0,
+            history,
+            lost_from: None,
+            is_epoch_unconfirmed: false,
+        },
     )
 }
 
@@ -81,4 +88,18 @@ fn the_isr_of_an_old_tree_does_not_count() {
     let newest = in_epoch_two(log(3, 80, AheadOfTree), 50);
     let outcome = compared(&[1, 2], &[log(1, 100, Closed), log(2, 100, Running), newest]);
     assert_eq!((outcome.winners, outcome.unfit), (ids(&[3]), ids(&[1, 2, 3])));
+}
+
+#[test]
+fn an_epoch_of_one_batch_does_not_outweigh_a_member_with_other_records_there() {
+    let lone = |mut entry: Entry| {
+        entry.1.is_epoch_unconfirmed = true;
+        entry
+    };
+    let later = in_epoch_two(log(1, 101, Recovered), 100);
+    let leader = |isr: &[i32], reports: &[Entry]| compared(isr, reports).winners[0].0;
+    assert_eq!(leader(&[1, 2], &[later, log(2, 101, Closed)]), 1);
+    assert_eq!(leader(&[1, 2], &[lone(later), log(2, 101, Closed)]), 2);
+    assert_eq!(leader(&[1, 2], &[lone(later), log(2, 100, Closed)]), 1, "it continues that log");
+    assert_eq!(leader(&[1], &[lone(later), log(2, 105, Closed)]), 1, "the batch may be committed");
 }

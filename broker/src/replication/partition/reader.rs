@@ -21,6 +21,7 @@ use ottla_storage::log::reader::LogReadError;
 use super::{Isolation, Partition, PartitionRead, ReadPurpose, ReadRefused, ReadRequest, Reader};
 use crate::error::storage_error_code;
 use crate::replication::rules::divergence::{LogEnd, divergence};
+use crate::replication::rules::witnesses::start_for_followers;
 use crate::replication::unified_log::remote_part::RemoteOutcome;
 
 /// A download may leave the cache before it is read, and a manifest may be replaced.
@@ -130,10 +131,16 @@ impl Partition {
             Reader::Consumer(Isolation::ReadCommitted) => last_stable_offset,
             Reader::Follower => log.log_end_offset(),
         };
+        let log_start_offset = match (reader, self.log().log_start_offset()) {
+            (Reader::Follower, start @ 1..) => {
+                start_for_followers(start, &log.damage().missing_offsets())
+            }
+            (_, start) => start,
+        };
         let mut read = PartitionRead {
             high_watermark,
             last_stable_offset,
-            log_start_offset: self.log().log_start_offset(),
+            log_start_offset,
             next_offset: offset,
             ..PartitionRead::default()
         };

@@ -61,6 +61,7 @@ impl ReplicationWorld {
                 epoch_start: 0,
                 history: LogHistory::Running,
                 lost_from: None,
+                is_epoch_unconfirmed: false,
             };
             let logs = [(Uuid([1; 16]), [(0, log)].into())].into();
             let page = LogReport { broker_epoch, logs, ..LogReport::default() };
