@@ -10,7 +10,8 @@ coordinators and three brokers run as processes, each in its own network namespa
 values with acks=all, and consumers read all the time.
 
 A cell is one kind of fault (`cells/`, listed by `--list`). It is injected `--rounds` times; after each
-round all processes must run and every replica must be back in sync. In the end all records are read and
+round all processes must run and every replica must be back in sync, and once `ottla cluster health` passes,
+all records must be readable and every partition must take writes (`audit.py`). In the end all records are read and
 checked (`tests/harness/history/records.rs`, `readings.rs`), everything is killed, restarted and read once
 more, and the replicas' logs are compared byte for byte.
 
@@ -34,6 +35,7 @@ import clocks
 import transactions
 from servers import network
 from servers import power_cut
+from audit import Audit
 from cells import CELLS
 from servers import Failed, until
 from servers.cluster import NODES, PARTITIONS, TOPIC, Cluster
@@ -93,6 +95,7 @@ def run_cell(name, cell, arguments):
             return transactions.run(name, cell, cluster, arguments.rounds)
         load = Load(cluster)
         stack.callback(load.end)
+        audit = Audit(cluster, lambda: load.request("mark")["acknowledged"], cell.may_lose)
         gaps, reading_gaps, healed, leaders, before = [], [], [], [], 0
         for number in range(arguments.rounds):
             until(lambda: load.request("mark")["acknowledged"] > before, "records are acknowledged")
@@ -103,7 +106,9 @@ def run_cell(name, cell, arguments):
             gaps.append(mark["longest_gap_ms"])
             reading_gaps.append(mark["longest_reading_gap_ms"])
             before = mark["acknowledged"]
+            audit.check_round()
         written, verdict = load.request("stop"), load.request("check")
+        audit.check_end()
         cluster.stop()
         cluster.start()
         cluster.heals()

@@ -1,6 +1,7 @@
 """One accident, from the copy of a template to the verdict."""
 
 import contextlib
+import fnmatch
 import os
 import random
 import re
@@ -8,6 +9,7 @@ import shutil
 import time
 
 from servers import Failed, until
+from servers.health import Health
 
 from . import jobs
 from .clients import Clients
@@ -40,7 +42,8 @@ class Case:
         """Returns how the cluster coped, or raises `Failed`."""
         with Site(arguments.ottla, self.folder(base), ports) as site:
             copy(self.template.data, site.data)
-            trial = Trial(self, site, arguments.patience)
+            checks_health = not any(fnmatch.fnmatch(self.pair, pattern) for pattern in arguments.excuse_health)
+            trial = Trial(self, site, arguments.patience, checks_health)
             try:
                 verdict = trial.run()
             except Failed as failed:
@@ -52,9 +55,10 @@ class Case:
 
 
 class Trial:
-    def __init__(self, case, site, patience_s):
+    def __init__(self, case, site, patience_s, checks_health):
         self.template, self.accident, self.chance = case.template, case.accident, case.chance
         self.site, self.patience_s, self.story = site, patience_s, []
+        self.checks_health = checks_health
         self.clients = Clients(site, self.template.ledger, patience_s / 2)
         # Whether the cluster may stay unavailable, if it says why.
         self.has_excuse = self.accident.can_be_undone
@@ -81,6 +85,7 @@ class Trial:
                 return verdict
         except Unavailable as unavailable:
             self.note(f"unavailable: {unavailable}")
+            self.check_promise()
             self.check_what_is_served()
             if not self.accident.can_be_undone:
                 raise Failed(f"the cluster does not recover: {unavailable}") from None
@@ -129,6 +134,7 @@ class Trial:
         clients = self.clients
         self.wait(clients.expect_whole)
         whole_since = time.monotonic()
+        self.check_promise()
         self.check_and_write()
         if any(state.leader != self.suspect for state in self.wait(clients.partitions).values()):
             self.wait(lambda: clients.make_leader(self.suspect))
@@ -137,6 +143,14 @@ class Trial:
         time.sleep(max(0, whole_since + DELETION_S - time.monotonic()))
         self.wait(clients.check_records)
         self.wait(clients.expect_whole)
+
+    def check_promise(self):
+        """No message in a log excuses a cluster that does not serve while `ottla cluster health` passes."""
+        if not self.checks_health or set(BROKERS) <= set(self.site.ended()):
+            return
+        health = Health(self.site.ottla, self.site.bootstrap, ["--brokers", str(len(BROKERS))])
+        if problems := health.check_promise(self.clients.serve, self.patience_s * LONG_PATIENCE):
+            self.note(f"health fails: {problems[0]}")
 
     def check_and_write(self):
         clients = self.clients

@@ -2,7 +2,7 @@
 
 import collections
 
-from servers import Failed
+from servers.health import Unavailable, Wrong
 
 PLAIN, COMPACTED, TRANSACTIONAL, DELETED = "plain", "compacted", "transactional", "deleted"
 MIRRORED, PROMOTED, TIERED = "mirrored", "promoted", "tiered"
@@ -12,14 +12,6 @@ INTERNAL = ["__consumer_offsets", "__transaction_state"]
 Record = collections.namedtuple("Record", "key value")
 
 
-class Wrong(Failed):
-    """The cluster has broken its promise. Waiting does not help."""
-
-
-class Unavailable(Failed):
-    """The cluster does not serve, at least not yet."""
-
-
 def label(partition):
     return "-".join(map(str, partition))
 
@@ -27,9 +19,9 @@ def label(partition):
 class Ledger:
     """Every value is written once, so a value names its record. A tombstone's value is `None`."""
 
-    def __init__(self):
+    def __init__(self, partitions=PARTITIONS):
         # For each partition, the records that readers must get, by offset.
-        self.acknowledged = {partition: {} for partition in PARTITIONS}
+        self.acknowledged = {partition: {} for partition in partitions}
         # The offsets below which DeleteRecords has removed records.
         self.starts = {}
         # Records that were sent, but neither acknowledged nor aborted: they may be there, once.

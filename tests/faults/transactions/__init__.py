@@ -7,12 +7,15 @@ from collections import Counter
 
 from servers import Failed, until
 from servers.cluster import NODES, PARTITIONS, TOPIC
+from servers.growth import expect_growth
+from servers.health import Wrong
 
 from . import bank, chain
 from .producer import ABORTED, CLIENT, COMMITTED, UNKNOWN
 from .reader import Follower, read_all, stable_ends
 
 CLERKS, COPIERS = 4, 2
+PATIENCE_S = 90
 AT_REST = ("Empty", "CompleteCommit", "CompleteAbort")
 HEAD = ["fault", "rounds", "transactions committed", "aborted", "unknown outcome", "producers fenced",
         "records copied", "wrong records", "replicas that differ", "all in sync, median s"]
@@ -78,6 +81,13 @@ class Load:
         self.wait(lambda: self.copied() >= self.transferred(), "all transfers are copied")
         return self.check(reader)
 
+    def serve(self):
+        """Every partition takes writes, and a new consumer sees exactly what is committed."""
+        self.is_open.set()
+        expect_growth({**CLIENT, "bootstrap.servers": self.bootstrap}, self.partitions, PATIENCE_S)
+        if found := self.settle() | self.check_again():
+            raise Wrong(f"records are wrong: {dict(found)}")
+
     def transferred(self):
         return sum(map(len, self.follower.reader.values(TOPIC).values()))
 
@@ -134,8 +144,7 @@ def run(name, cell, cluster, rounds):
             load.goes_on()
             cell.inject(cluster)
             healed.append(cluster.heals() + load.goes_on())
-            found |= load.settle()
-        found |= load.check_again()
+            cluster.health().until_promise_holds(load.serve, PATIENCE_S)
     finally:
         load.end()
     cluster.stop()

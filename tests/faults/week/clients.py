@@ -124,6 +124,10 @@ class Application:
         """When its oldest unanswered write began, if there is one."""
         return None
 
+    def written_topics(self):
+        """The topics to whose partitions it writes all the time."""
+        return []
+
 
 class Writer(Application):
     """An idempotent producer that writes to each partition in turn."""
@@ -158,6 +162,9 @@ class Writer(Application):
 
     def waiting_since(self):
         return min(self.pending.copy().values(), default=None)
+
+    def written_topics(self):
+        return [self.topic]
 
     def until_written(self, count=5):
         goal = len(self.acknowledged) + count
@@ -209,6 +216,9 @@ class Bank(Application):
 
     def waiting_since(self):
         return self.since
+
+    def written_topics(self):
+        return [DEBITS, CREDITS]
 
     def verify(self):
         count = len(self.outcomes)

@@ -12,11 +12,13 @@ import time
 import traceback
 
 from servers import Failed, isolation
+from servers.growth import expect_growth
+from servers.health import Health
 
 from . import clients
 from .faults import FAULTS
 from .operations import OPERATIONS
-from .site import Site
+from .site import BROKERS, Site
 from .watch import Watch
 
 # How long a fault lasts at least. With operations it outlasts a broker's session.
@@ -67,6 +69,17 @@ class Week:
             outcome["pause_s"] = round(self.steady.longest_wait_s, 2)
             self.site.note(f"writes have resumed after {outcome['pause_s']} s; ending {name}")
 
+    def serve(self):
+        """Every partition of the applications takes writes, and they find all that was acknowledged."""
+        site, topics = self.site, [topic for each in self.applications for topic in each.written_topics()]
+        partitions = [(topic, each["partition"]) for topic in topics for each in site.partitions(topic)]
+        expect_growth(clients.client_config(site), partitions, 3 * site.limit_s)
+        self.together({each.name: each.verify for each in self.applications})
+
+    def check_promise(self):
+        health = Health(f"{self.site.binaries}/ottla", self.site.bootstrap(), ["--brokers", str(len(BROKERS))])
+        health.until_promise_holds(self.serve, 5 * self.site.limit_s)
+
     def run(self, episode):
         site, outcome = self.site, {}
         site.note(f"episode {episode}")
@@ -94,8 +107,8 @@ class Week:
         site.fault_begins.clear()
         work = {name: part(name, SPREAD_S * chance.random() ** 3, commands[name]) for name in running}
         self.together({**work, episode["fault"]: fault})
-        self.together({"after the fault": site.until_healthy})
-        self.together({**{name: part(name) for name in running}, **{each.name: each.verify for each in self.applications}})
+        self.together({"after the fault": self.check_promise})
+        self.together({name: part(name) for name in running})
         for name, ran in commands.items():
             clients.expect((each for each in OPERATIONS[name].commands if not any(line.startswith(each) for line in ran)),
                            f"commands of {name} did not run")

@@ -8,6 +8,8 @@ package on its path.
     groups      `ottla dev` for the tests of consumer groups
     cluster     three coordinators and three brokers for fault tests, on a `network`, optionally `secure`
     mirrors     a Kafka and an Ottla cluster, and a mirror between them
+    health      checks that a cluster serves everything if `ottla cluster health` passes
+    growth      checks that every partition takes writes
     load        the load generator of the fault tests
     registry    a client of the schema registry
     realm       a Kerberos realm with a real KDC

@@ -7,6 +7,7 @@ import os
 import re
 import subprocess
 
+from .health import Health
 from .process import Failed, Process, until
 from .secure import Security
 
@@ -98,6 +99,9 @@ class Cluster:
         if done.returncode != 0:
             return None
         return [json.loads(line) for line in done.stdout.splitlines() if line.startswith("{")]
+
+    def health(self):
+        return Health(f"{self.binaries}/ottla", self.bootstrap(), ["--brokers", str(len(NODES)), *self.login])
 
     def retry(self, *command):
         """Repeats an `ottla` command until it succeeds."""
