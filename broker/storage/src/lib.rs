@@ -42,6 +42,7 @@
 //! | `N.txnindex` | aborted transactions; missing if there are none | [`aborted_index`] |
 //! | `N.keyindex` | where a key may be; a cache for searches, often missing | `key_index` |
 //! | `N.snapshot` | the producers as of offset N | [`producers`] |
+//! | `N.start` | the records before N were removed on purpose | `start_mark` |
 //! | `leader-epoch-checkpoint` | where each leader epoch begins | [`leader_epochs`] |
 //! | `partition.metadata` | the topic ID | [`checkpoints`] |
 //! | `missing-offsets` | records that the log has lost, or may have | [`checkpoints`] |

@@ -45,6 +45,7 @@ pub mod producers;
 pub mod reader;
 mod retention;
 pub(crate) mod segments;
+pub(crate) mod start_mark;
 pub(crate) mod sync;
 pub(crate) mod temporary_files;
 pub mod tier;
@@ -83,6 +84,7 @@ use producers::{ProducerStateManager, UnstableTransactions};
 pub use reader::AbortedTransaction;
 use reader::{CommittedRead, LogRead, LogReadError, LogReadRequest};
 use segments::SegmentList;
+use start_mark::StartMark;
 pub use sync::FlushListener;
 use sync::LogSync;
 pub use writer::{AppendInfo, LeaderAppend};
@@ -99,6 +101,7 @@ pub(super) struct LoadedLog {
     pub epochs_are_dirty: bool,
     pub offsets: LogOffsets,
     pub damage: DamageRecord,
+    pub start_mark: StartMark,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -152,6 +155,7 @@ impl Log {
             offsets.clone(),
             epochs.clone(),
             loaded.producers,
+            loaded.start_mark,
         );
         let sync = LogSync::new(folder.clone(), segments.clone(), offsets.clone(), epochs.clone());
         let is_evicted = AtomicBool::new(tier::is_marked(&folder));

@@ -7,7 +7,9 @@
 //! inventory vouches for them ([`expected`]); without an inventory, unless they are plausible.
 
 mod damage;
+mod epochs;
 mod expected;
+mod gaps;
 mod indexes;
 mod invalid_bytes;
 mod unchecked;
@@ -19,8 +21,7 @@ use std::sync::Arc;
 
 use expected::Expected;
 use ottla_common::types::{TopicId, TopicPartition};
-use ottla_protocol::record_batch::BatchHeader;
-use tracing::{debug, info, warn};
+use tracing::warn;
 
 use super::error::StorageError;
 use super::log::{LoadedLog, Log};
@@ -28,21 +29,21 @@ use super::log_config::LogConfig;
 use super::offsets::LogOffsets;
 use super::segment::{Segment, segment_file};
 use crate::dir::log_dirs::LogDir;
-use crate::dir::open_options::OpenOptions;
+use crate::dir::open_options::{OpenOptions, StartMarks};
 use crate::disk::discard::{Discard, Reason};
 use crate::disk::files::{FileSystem, Syncing};
 use crate::disk::trash::Trash;
 use crate::formats::checkpoints::{
     Content, DAMAGED_OFFSETS_FILE, MISSING_OFFSETS_FILE, OffsetRange, PARTITION_METADATA_FILE,
-    read_epochs, read_ranges, read_topic_id, write_ranges, write_topic_id,
+    read_ranges, read_topic_id, write_ranges, write_topic_id,
 };
-use crate::formats::leader_epochs::LeaderEpochs;
-use crate::log::damage::DamageRecord;
+use crate::formats::leader_epochs::{EpochEntry, LeaderEpochs};
+use crate::log::damage::{DamageRecord, EpochDoubts};
 use crate::log::folder::LogFolder;
 use crate::log::producers::{ProducerState, ProducerStateManager, SnapshotFiles};
+use crate::log::start_mark::StartMark;
 use crate::log::temporary_files;
 use crate::log::temporary_files::FolderContents;
-use crate::segment::batch_scan::{BatchScan, SEQUENTIAL_PIECE_BYTES, ScannedBatch};
 
 /// Opens or creates the log of a partition.
 ///
@@ -97,6 +98,13 @@ pub(super) fn open_in(
             repairable: RefCell::default(),
             epochs_checked_until: Cell::new(0),
             last_gap: Cell::default(),
+            marked_start: Cell::default(),
+            gapless_from: Cell::default(),
+            outdated_from: Cell::default(),
+            unconfirmed_epoch: Cell::default(),
+            gaps_without_epochs: RefCell::default(),
+            suspects: RefCell::default(),
+            has_lost_ranges: Cell::default(),
             is_compacted: Cell::new(dir.cleaner_offset(&topic_partition).is_some()),
         };
         recovery.run(is_new)
@@ -147,6 +155,21 @@ struct Recovery<'a> {
     /// The batch's offset may be damaged, so it is fetched again if another replica has it.
     last_gap: Cell<Option<i64>>,
     is_compacted: Cell<bool>,
+    /// The records before it were removed on purpose.
+    marked_start: Cell<i64>,
+    /// Behind the last gap between segments that were to be deleted. The log starts no earlier.
+    gapless_from: Cell<i64>,
+    /// Where the first segment begins that is a copy from before a compaction. It may have values
+    /// whose tombstones are gone, so the log is fetched again from there if another replica has it.
+    outdated_from: Cell<Option<i64>>,
+    /// An epoch that no batch behind its first one confirms.
+    unconfirmed_epoch: Cell<Option<EpochEntry>>,
+    /// See [`EpochDoubts::gaps`].
+    gaps_without_epochs: RefCell<Vec<OffsetRange>>,
+    /// The base offsets of segments with a batch whose epoch is not the log's.
+    suspects: RefCell<BTreeSet<i64>>,
+    /// `missing-offsets` or `damaged-offsets` is damaged.
+    has_lost_ranges: Cell<bool>,
 }
 
 impl Recovery<'_> {
@@ -154,11 +177,13 @@ impl Recovery<'_> {
         self.missing.replace(self.known_ranges(MISSING_OFFSETS_FILE)?);
         self.repairable.replace(self.known_ranges(DAMAGED_OFFSETS_FILE)?);
         let discard = |reason| self.discard(reason);
-        let contents = temporary_files::resolve(&self.file_system, self.folder, &discard)?;
+        let mut contents = temporary_files::resolve(&self.file_system, self.folder, &discard)?;
+        self.restore_start(&mut contents)?;
         let mut segments = self.open_segments(&contents)?;
-        self.note_removed_start(&contents)?;
+        self.take_out_replaced(&mut segments)?;
         let (file_system, folder) = (self.file_system.clone(), self.folder.to_owned());
         let mut snapshots = SnapshotFiles::new(file_system, folder, contents.snapshots);
+        snapshots.expect(self.expected.into_iter().flat_map(Expected::snapshots));
         let stored_epochs = self.load_epochs(&segments)?;
         let mut epochs = stored_epochs.epochs.clone();
         // Two passes: take the segments before the recovery point as they are, and read the rest.
@@ -175,7 +200,7 @@ impl Recovery<'_> {
         // A truncation into damage was interrupted before it wrote the placeholders.
         let lacks_placeholder =
             self.repairable.borrow().iter().any(|range| (range.first..range.next).contains(&end));
-        if self.options.is_journal_damaged || lacks_placeholder {
+        if self.options.is_journal_damaged || lacks_placeholder || self.has_lost_ranges.get() {
             self.note_doubtful_end(end)?;
         }
         let has_new_files = is_new || segments.is_empty() || may_be_unsynced;
@@ -191,14 +216,29 @@ impl Recovery<'_> {
         let mut producers = ProducerStateManager::new(producers, snapshots);
         producers.find_unreplicated(&segments, offsets.high_watermark)?;
         let mut missing = self.forget_outdated_missing(start, end)?;
-        missing.extend(self.last_gap.get().map(|first| OffsetRange { first, next: first }));
+        if self.has_lost_ranges.get() {
+            let repairable = self.repairable.borrow();
+            write_ranges(&self.file_system, self.folder, DAMAGED_OFFSETS_FILE, &repairable)?;
+        }
+        let doubts = self.last_gap.get().into_iter().chain(self.outdated_from.get());
+        missing.extend(doubts.map(|first| OffsetRange { first, next: first }));
+        let suspects = self.suspects.take();
+        let suspects = segments.iter().filter(|segment| suspects.contains(&segment.base_offset()));
+        suspects.for_each(|segment| segment.suspect());
+        let unconfirmed = self.unconfirmed_epoch.get().filter(|it| epochs.latest() == Some(*it));
+        let unconfirmed = unconfirmed.map(|entry| (entry, end));
+        let doubts = EpochDoubts { unconfirmed, gaps: self.gaps_without_epochs.take() };
+        let start_mark = StartMark::open(&self.file_system, self.folder, contents.start_marks)?;
+        let first = segments.first().map_or(start, |first| first.base_offset());
+        unless_full(start_mark.write(first.max(self.gapless_from.get())))?;
         let log = LoadedLog {
             segments,
             producers,
             epochs,
             epochs_are_dirty,
             offsets,
-            damage: DamageRecord::new(missing, self.repairable.take()),
+            damage: DamageRecord::new(missing, self.repairable.take(), doubts),
+            start_mark,
         };
         Ok(Recovered { topic_id: self.load_topic_id(start == end)?, has_new_files, log })
     }
@@ -218,12 +258,15 @@ impl Recovery<'_> {
         snapshots: &mut SnapshotFiles,
         epochs: &LeaderEpochs,
     ) -> Result<Bounds, StorageError> {
-        let first = segments.first().map_or(0, |segment| segment.base_offset());
-        let mut start = self.options.log_start_offset.max(first);
+        let first = segments.first().map_or(self.marked_start.get(), |it| it.base_offset());
+        let mut start = self.options.log_start_offset.max(first).max(self.gapless_from.get());
         let mut end = segments.last().map_or(first, |segment| segment.end_offset());
         if end < start {
             // The records after the start are lost. The log continues where its readers expect it.
             warn!(folder = %self.folder.display(), start, end, "the log ends before its start");
+            if self.options.start_marks == StartMarks::Required {
+                self.note_doubtful_end(start)?;
+            }
             self.take_out(segments)?;
             segments.clear();
             snapshots.remove_if(|_| true)?;
@@ -267,8 +310,13 @@ impl Recovery<'_> {
         match read_ranges(&self.file_system, self.folder, name)? {
             Content::Missing => Ok(Vec::new()),
             Content::Found(missing) => Ok(missing),
+            Content::Damaged(_) if self.options.is_distrusting => {
+                self.has_lost_ranges.set(true);
+                Ok(Vec::new())
+            }
             Content::Damaged(what) => {
-                // Without this file, the gaps would pass for complete data.
+                // Without this file, the gaps would pass for complete data. The next attempt finds
+                // them by their placeholders.
                 let path = self.folder.join(name);
                 Err(StorageError::Corrupt { path, what })
             }
@@ -329,85 +377,6 @@ impl Recovery<'_> {
         };
         contents.base_offsets.iter().map(open).collect()
     }
-
-    fn is_empty(&self, segments: &[Arc<Segment>]) -> Result<bool, StorageError> {
-        for segment in segments {
-            if segment.file().length().map_err(segment.error("read"))? > 0 {
-                return Ok(false);
-            }
-        }
-        Ok(true)
-    }
-
-    /// Reads the epochs from their file as far as it is known to be right, and from the batches
-    /// behind that.
-    fn load_epochs(&self, segments: &[Arc<Segment>]) -> Result<StoredEpochs, StorageError> {
-        let folder = self.folder.display();
-        let (mut epochs, right_until) = match read_epochs(&self.file_system, self.folder)? {
-            Content::Found(epochs) => {
-                match self.expected.and_then(|it| it.vouches_until(&epochs)) {
-                    Some(right_until) => (epochs, right_until),
-                    None => {
-                        self.epochs_checked_until.set(self.expected.map_or(0, Expected::end));
-                        return Ok(StoredEpochs { epochs, are_rebuilt: false });
-                    }
-                }
-            }
-            Content::Missing if self.is_empty(segments)? => return Ok(StoredEpochs::default()),
-            Content::Missing => {
-                // Usual after a crash: the file is first written by the next checkpoint.
-                debug!(%folder, "rebuilding the missing leader epoch file");
-                (LeaderEpochs::default(), 0)
-            }
-            Content::Damaged(what) => {
-                info!(%folder, %what, "rebuilding the leader epoch file");
-                (LeaderEpochs::default(), 0)
-            }
-        };
-        self.epochs_checked_until.set(right_until);
-        epochs.truncate_from_end(right_until);
-        let in_file = epochs.clone();
-        for (number, segment) in segments.iter().enumerate() {
-            let end_offset = segments.get(number + 1).map_or(i64::MAX, |next| next.base_offset());
-            // After a crash, the segments behind the recovery point are read later in any case.
-            let is_read_later = !self.options.was_clean && end_offset > self.options.recovery_point;
-            if end_offset <= right_until || is_read_later {
-                continue;
-            }
-            let length = segment.file().length().map_err(segment.error("read"))?;
-            let mut scan = BatchScan::new(segment.file(), 0, length, SEQUENTIAL_PIECE_BYTES);
-            // Invalid batches are handled later.
-            while let Ok(Some(batch)) = scan.next_batch() {
-                self.note_epoch(&mut epochs, segment, &batch);
-            }
-        }
-        Ok(StoredEpochs { are_rebuilt: in_file != epochs, epochs })
-    }
-
-    /// No CRC covers a batch's epoch. One that damage has raised would hide all later epochs, so it
-    /// does not count against the checked file, nor if the next batch has a lower one.
-    fn note_epoch(&self, epochs: &mut LeaderEpochs, segment: &Segment, batch: &ScannedBatch) {
-        let BatchHeader { partition_leader_epoch: leader_epoch, base_offset, .. } = batch.header;
-        let latest = epochs.latest().map(|latest| latest.leader_epoch);
-        let known = epochs.epoch_for_offset(base_offset).or(latest).unwrap_or(-1);
-        if leader_epoch <= known || base_offset < self.epochs_checked_until.get() {
-            return;
-        }
-        let mut scan = BatchScan::new(segment.file(), batch.end(), u64::MAX, 0);
-        let mut next_epoch = || Some(scan.next_batch().ok()??.header.partition_leader_epoch);
-        let is_lower = |epoch| (known.max(0)..leader_epoch).contains(&epoch);
-        // If the one after it agrees with this batch, the next one is the damaged one.
-        if !next_epoch().is_some_and(is_lower) || next_epoch() == Some(leader_epoch) {
-            epochs.assign(leader_epoch, base_offset);
-        }
-    }
-}
-
-#[derive(Default)]
-struct StoredEpochs {
-    epochs: LeaderEpochs,
-    /// The batches have epochs that the file lacks.
-    are_rebuilt: bool,
 }
 
 /// For writing indexes and snapshots. On a full disk the log is served with what is in memory, and

@@ -3,6 +3,7 @@
 //!
 //! Replicas usually have the same bytes, which are written over the damage. After compaction they
 //! may differ, and a placeholder is smaller than what it stands for; then the segment is rewritten.
+//! A placeholder that stands for several lost segments is replaced one segment at a time.
 
 mod copies;
 mod rewriting;
@@ -10,7 +11,7 @@ mod side_files;
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
 use ottla_protocol::record_batch::RecordBatch;
@@ -30,6 +31,9 @@ use copies::{COPY_BYTES, Patch, fetch_patch, may_have_gaps};
 pub use copies::{CopiedBatches, CopyRefusal, WantedBatches, copy_for_repair};
 use side_files::settle_placeholders;
 
+/// Leaves room for one more copy within the 2 GiB that a segment can have.
+const REWRITTEN_BYTES_MAX: u64 = 1 << 30;
+
 /// Asks the other replicas. Those that answer must have this log's history up to the batches.
 pub type CopySource<'a> = &'a dyn Fn(&WantedBatches) -> Result<CopiedBatches, Obstacle>;
 
@@ -46,8 +50,11 @@ pub fn repair_log(log: &Log, source: CopySource<'_>, pace: Pace<'_>, now_ms: i64
         obstacles: BTreeMap::new(),
         repaired: 0,
     };
-    for segment in log.segments().load_full().iter() {
-        if let Err(error) = repair.repair_segment(segment) {
+    // A rewrite may add a segment, and the log may grow without end.
+    let (mut from, last) = (i64::MIN, log.active_base_offset());
+    while let Some(segment) = first_segment_in(log, from..=last) {
+        from = segment.base_offset() + 1;
+        if let Err(error) = repair.repair_segment(&segment) {
             debug!(log = %log.topic_partition(), %error, "cannot repair a segment");
             repair.note_error(segment.extent().offsets, &error);
         }
@@ -60,6 +67,12 @@ pub fn repair_log(log: &Log, source: CopySource<'_>, pace: Pace<'_>, now_ms: i64
         log.cleaning().note_repair();
     }
     repair.repaired
+}
+
+fn first_segment_in(log: &Log, bases: RangeInclusive<i64>) -> Option<Arc<Segment>> {
+    let segments = log.segments().load();
+    let place = segments.partition_point(|segment| segment.base_offset() < *bases.start());
+    segments.get(place).filter(|segment| bases.contains(&segment.base_offset())).cloned()
 }
 
 fn find_placeholder(log: &Log, range: OffsetRange) -> Result<Option<Extent>, StorageError> {
@@ -91,6 +104,13 @@ impl Fit {
     }
 }
 
+/// What the other replicas have of a part, up to `end_offset`.
+struct Survey {
+    /// The offsets that none has.
+    lost: Vec<OffsetRange>,
+    end_offset: i64,
+}
+
 struct Repair<'a> {
     log: &'a Log,
     source: CopySource<'a>,
@@ -110,9 +130,9 @@ impl Repair<'_> {
         let mut misfits = Vec::new();
         for damage in segment.damage() {
             let misfit = self.repair_in_place(segment, damage)?;
-            misfits.extend(
-                misfit.filter(|part| self.lost_of(part).is_some_and(|lost| lost.is_empty())),
-            );
+            let is_copied = |survey: Survey| survey.lost.is_empty();
+            misfits
+                .extend(misfit.filter(|part| self.survey(part, u64::MAX).is_some_and(is_copied)));
         }
         let left = segment.damage();
         if !left.is_empty() {
@@ -135,9 +155,9 @@ impl Repair<'_> {
             if offsets.contains(&range.first)
                 && !is_damaged
                 && let Some(placeholder) = find_placeholder(self.log, range)?
-                && self.give_up_lost(&placeholder)?
+                && let Some(part) = self.give_up_lost(segment, placeholder)?
             {
-                misfits.push(placeholder);
+                misfits.push(part);
             }
         }
         misfits.sort_by_key(|part| part.positions.start);
@@ -239,11 +259,13 @@ impl Repair<'_> {
         }))
     }
 
-    /// The offsets of a part that no replica has; `None` if that is not known yet.
-    fn lost_of(&mut self, part: &Extent) -> Option<Vec<OffsetRange>> {
-        let (mut first, mut lost) = (part.offsets.start, Vec::<OffsetRange>::new());
-        while first < part.offsets.end {
+    /// Asks for the offsets of a part until the copies have `bytes_max`. `None` if it is not known
+    /// yet whether some replica has them.
+    fn survey(&mut self, part: &Extent, bytes_max: u64) -> Option<Survey> {
+        let (mut first, mut lost, mut bytes) = (part.offsets.start, Vec::<OffsetRange>::new(), 0);
+        while first < part.offsets.end && bytes < bytes_max {
             if let Some(patch) = self.fetch(part, first) {
+                bytes += patch.batches.iter().map(|batch| batch.bytes.len() as u64).sum::<u64>();
                 first = patch.end_offset;
                 continue;
             }
@@ -255,20 +277,30 @@ impl Repair<'_> {
             }
             first = next;
         }
-        Some(lost)
+        Some(Survey { lost, end_offset: first })
     }
 
-    /// Stops waiting for those records of a placeholder that no replica has. Returns whether there
-    /// are others, which can be copied now.
-    fn give_up_lost(&mut self, placeholder: &Extent) -> Result<bool, StorageError> {
-        let Some(lost) = self.lost_of(placeholder) else { return Ok(false) };
+    /// Stops waiting for those records of a placeholder that no replica has. Returns the part of it
+    /// that can be copied now, if any.
+    fn give_up_lost(
+        &mut self,
+        segment: &Segment,
+        mut placeholder: Extent,
+    ) -> Result<Option<Extent>, StorageError> {
+        let is_last = placeholder.offsets.end == segment.end_offset();
+        let room = u64::from(self.log.config().segment_bytes).min(REWRITTEN_BYTES_MAX);
+        let room = room.saturating_sub(placeholder.positions.start).max(1);
+        let survey = self.survey(&placeholder, if is_last { room } else { u64::MAX });
+        let Some(Survey { lost, end_offset }) = survey else { return Ok(None) };
         self.obstacles.remove(&placeholder.offsets.start);
         let writer = self.log.writer()?;
         if self.log.offsets().truncations != self.truncations {
-            return Ok(false);
+            return Ok(None);
         }
         lost.iter().try_for_each(|range| self.log.damage().give_up(&writer, *range))?;
-        Ok(lost.iter().all(|range| (range.first..range.next) != placeholder.offsets))
+        let has_copies = lost.iter().all(|range| (range.first..range.next) != placeholder.offsets);
+        placeholder.offsets.end = end_offset;
+        Ok(has_copies.then_some(placeholder))
     }
 
     /// Some batches of `damage` from an offset on. Notes the obstacle if there are none.

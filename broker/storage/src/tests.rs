@@ -10,6 +10,7 @@ mod discarding;
 mod faults;
 mod foreign;
 mod full_disk;
+mod gaps;
 mod journal;
 mod journal_power;
 mod journal_rolls;
@@ -120,6 +121,9 @@ fn crashed(recovery_point: i64) -> OpenOptions {
         is_journal_damaged: false,
         is_same_boot: false,
         recovery_point_is_lost: false,
+        is_distrusting: false,
+        start_marks: crate::dir::open_options::StartMarks::Required,
+        may_be_kafkas: false,
         log_start_offset: 0,
         high_watermark: 0,
         now_ms: NOW_MS,

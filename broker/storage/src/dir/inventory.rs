@@ -4,8 +4,8 @@
 //! too, and a segment without aborted transactions has no `.txnindex`.
 //!
 //! The file is text: a line with the version and, after a clean stop, the broker epoch; a line for
-//! each log; and the CRC-32C of all that. `.kafka_cleanshutdown` names the same epoch unless
-//! another program has used the directory since.
+//! each log, and one for its producer snapshots if it has any; and the CRC-32C of all that.
+//! `.kafka_cleanshutdown` names the same epoch unless another program has used the directory since.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -23,6 +23,9 @@ use crate::formats::leader_epochs::LeaderEpochs;
 pub(crate) const INVENTORY_FILE: &str = "segment-inventory";
 /// Earlier versions list the segments in these.
 pub(crate) const EARLIER_FILES: [&str; 2] = ["segments-at-shutdown", "segments-to-check"];
+
+/// Stands in the place of the topic ID, so that earlier versions skip the line.
+const SNAPSHOTS_WORD: &str = "snapshots";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct KnownSegment {
@@ -45,6 +48,8 @@ pub(crate) struct KnownLog {
     pub epochs_checksum: u32,
     /// In order.
     pub segments: Vec<KnownSegment>,
+    /// The CRCs of the producer snapshots, by offset. A snapshot does not say whose it is.
+    pub snapshots: BTreeMap<i64, u32>,
 }
 
 impl KnownLog {
@@ -85,19 +90,19 @@ impl Inventory {
         Self { file_system, dir: dir.to_owned(), state: Mutex::default() }
     }
 
-    /// `shutdown_epoch` is the broker epoch of a clean stop.
-    pub(crate) fn load(&self, shutdown_epoch: Option<i64>) -> Result<(), StorageError> {
+    /// `shutdown_epoch` is the broker epoch of a clean stop. Returns the one in the file.
+    pub(crate) fn load(&self, shutdown_epoch: Option<i64>) -> Result<Option<i64>, StorageError> {
         let path = self.dir.join(INVENTORY_FILE);
         let content = self.file_system.read(&path).map_err(StorageError::io("read", &path))?;
-        let Some(content) = content else { return Ok(()) };
+        let Some(content) = content else { return Ok(None) };
         let Some((broker_epoch, logs)) = parse(&content) else {
             warn!(file = %path.display(), "ignoring a damaged inventory; it is written again");
-            return Ok(());
+            return Ok(None);
         };
         // An unregistered broker always stops with epoch -1, which identifies nothing.
         let is_exact = broker_epoch >= 0 && shutdown_epoch == Some(broker_epoch);
         *self.state.lock() = State { logs, is_checking: true, is_exact, written_crc: None };
-        Ok(())
+        Ok(Some(broker_epoch))
     }
 
     /// What to compare a log with; `None` if its files can only be checked for plausibility.
@@ -154,7 +159,14 @@ impl Inventory {
 
 fn write_line(text: &mut String, name: &TopicPartition, log: &KnownLog) {
     let TopicPartition { topic, partition } = name;
-    let KnownLog { topic_id, log_start_offset, recovery_point, epochs_checksum, segments } = log;
+    let KnownLog {
+        topic_id,
+        log_start_offset,
+        recovery_point,
+        epochs_checksum,
+        segments,
+        snapshots,
+    } = log;
     let _ = write!(text, "{topic} {partition} {topic_id} ");
     let _ = write!(text, "{log_start_offset} {recovery_point} {epochs_checksum:x}");
     for KnownSegment { base_offset, end_offset, size, fingerprint } in segments {
@@ -164,6 +176,13 @@ fn write_line(text: &mut String, name: &TopicPartition, log: &KnownLog) {
         }
     }
     text.push('\n');
+    if !snapshots.is_empty() {
+        let _ = write!(text, "{topic} {partition} {SNAPSHOTS_WORD}");
+        for (offset, crc) in snapshots {
+            let _ = write!(text, " {offset}:{crc:x}");
+        }
+        text.push('\n');
+    }
 }
 
 /// The broker epoch and the logs; `None` if the file is damaged.
@@ -175,8 +194,31 @@ fn parse(content: &[u8]) -> Option<(i64, KnownLogs)> {
     }
     let mut lines = text.lines();
     let broker_epoch = lines.next()?.strip_prefix("0 ")?.parse().ok()?;
+    let mut logs = KnownLogs::new();
     // A folder with a blank in its name is no topic's, and is left out.
-    Some((broker_epoch, lines.filter_map(parse_line).collect()))
+    for line in lines {
+        logs.extend(parse_line(line));
+        if let Some((name, snapshots)) = parse_snapshots(line)
+            && let Some(log) = logs.get_mut(&name)
+        {
+            log.snapshots = snapshots;
+        }
+    }
+    Some((broker_epoch, logs))
+}
+
+fn parse_snapshots(line: &str) -> Option<(TopicPartition, BTreeMap<i64, u32>)> {
+    let mut words = line.split(' ');
+    let (topic, partition) = (words.next()?, words.next()?);
+    words.next().filter(|word| *word == SNAPSHOTS_WORD)?;
+    let snapshot = |word: &str| {
+        let (offset, crc) = word.split_once(':')?;
+        Some((offset.parse().ok()?, u32::from_str_radix(crc, 16).ok()?))
+    };
+    Some((
+        TopicPartition::new(topic, partition.parse().ok()?),
+        words.map(snapshot).collect::<Option<_>>()?,
+    ))
 }
 
 fn parse_line(line: &str) -> Option<(TopicPartition, KnownLog)> {
@@ -197,6 +239,7 @@ fn parse_line(line: &str) -> Option<(TopicPartition, KnownLog)> {
         recovery_point: words.next()?.parse().ok()?,
         epochs_checksum: u32::from_str_radix(words.next()?, 16).ok()?,
         segments: words.map(segment).collect::<Option<_>>()?,
+        snapshots: BTreeMap::new(),
     };
     Some((name, log))
 }

@@ -20,6 +20,7 @@ use super::health::DirHealth;
 use super::identity::DirIdentity;
 use super::inventory::Inventory;
 use super::open_options::OpenOptions;
+use super::ownership::ADOPTION_FILE;
 use crate::disk::client_delay::ClientDelay;
 use crate::disk::disk_space::DiskSpace;
 use crate::disk::files::{FileSystem, Syncing};
@@ -157,6 +158,10 @@ impl LogDir {
         if *current != properties || !self.file_system.exists(&path) {
             properties.write(&self.file_system, &self.path)?;
             *current = properties;
+        } else if properties.lacks_checksum(&self.file_system, &self.path) {
+            // A full disk must not stop the start.
+            let written = properties.write(&self.file_system, &self.path);
+            written.or_else(|error| if error.is_disk_full() { Ok(()) } else { Err(error) })?;
         }
         Ok(())
     }
@@ -339,9 +344,11 @@ impl LogDir {
         let path = self.path.join(CLEAN_SHUTDOWN_FILE);
         let mark = self.file_system.read(&path).map_err(StorageError::io("read", &path))?;
         // Our own clean stop leaves no journal. A program that does not know it has left the mark.
-        let was_clean = mark.is_some() && !self.journal.is_left_over()?;
+        let is_marked = mark.is_some() && !self.journal.is_left_over()?;
         let shutdown_epoch = mark.as_deref().and_then(broker_epoch_of);
-        self.inventory.load(shutdown_epoch.filter(|_| was_clean))?;
+        let listed_epoch = self.inventory.load(shutdown_epoch.filter(|_| is_marked))?;
+        // The mark has no checksum. One that is damaged or from an earlier run names another epoch.
+        let was_clean = is_marked && listed_epoch.is_none_or(|epoch| Some(epoch) == shutdown_epoch);
         if mark.is_some() {
             self.file_system.remove(&path).map_err(StorageError::io("remove", &path))?;
             let synced = self.file_system.sync_folder(&self.path);
@@ -393,7 +400,13 @@ impl LogDir {
         topic_partition: &TopicPartition,
         now_ms: i64,
     ) -> OpenOptions {
-        self.checkpoints.read(|written| OpenOptions::new(written, topic_partition, now_ms))
+        let options =
+            self.checkpoints.read(|written| OpenOptions::new(written, topic_partition, now_ms));
+        OpenOptions { may_be_kafkas: self.is_adopted(), ..options }
+    }
+
+    pub(crate) fn is_adopted(&self) -> bool {
+        self.file_system.exists(&self.path.join(ADOPTION_FILE))
     }
 
     /// Where the compacted part of a log ends, if it was ever compacted.

@@ -6,6 +6,17 @@ use super::dir_checkpoints::DirCheckpoints;
 use crate::disk::files::Syncing;
 use crate::formats::checkpoints::CheckpointOffsets;
 
+/// What the start marks in a directory are worth.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum StartMarks {
+    /// A program that does not keep them may have deleted segments since.
+    Outdated,
+    /// Those that exist are right.
+    Optional,
+    /// A log without one began at offset 0.
+    Required,
+}
+
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct OpenOptions {
     /// The directory was closed cleanly.
@@ -20,6 +31,11 @@ pub(crate) struct OpenOptions {
     pub is_same_boot: bool,
     /// The file of recovery points is missing or damaged.
     pub recovery_point_is_lost: bool,
+    /// An earlier attempt has found damage.
+    pub is_distrusting: bool,
+    pub start_marks: StartMarks,
+    /// Kafka may have compacted the log.
+    pub may_be_kafkas: bool,
     /// As checkpointed; 0 if not.
     pub log_start_offset: i64,
     /// As checkpointed; 0 if not.
@@ -45,6 +61,9 @@ impl OpenOptions {
             is_journal_damaged: false,
             is_same_boot: false,
             recovery_point_is_lost: !checkpoints.has_recovery_points,
+            is_distrusting: false,
+            start_marks: StartMarks::Outdated,
+            may_be_kafkas: false,
             log_start_offset: get(&checkpoints.log_start_offsets),
             high_watermark: get(&checkpoints.high_watermarks),
             now_ms,
@@ -61,6 +80,7 @@ impl OpenOptions {
             recovery_point_is_lost: true,
             known_end: self.known_end.max(self.recovery_point),
             is_same_boot: true,
+            is_distrusting: true,
             ..self
         }
     }

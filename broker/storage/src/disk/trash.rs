@@ -13,7 +13,7 @@ mod manifest;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use ottla_common::types::{TopicId, TopicPartition};
@@ -55,6 +55,8 @@ pub struct Trash {
     /// For [`Self::sizes`], while `state` is locked.
     known_sizes: Mutex<Sizes>,
     state: Mutex<TrashState>,
+    /// See [`Self::refetched_records`].
+    refetched: AtomicU64,
 }
 
 #[derive(Debug, Default)]
@@ -130,6 +132,7 @@ impl Trash {
             dir: dir.to_owned(),
             path,
             retention_ms: AtomicI64::new(DEFAULT_RETENTION_MS),
+            refetched: AtomicU64::new(0),
             known_sizes: Mutex::new(state.sizes()),
             now_ms: AtomicI64::new(0),
             state: Mutex::new(state),
@@ -167,6 +170,15 @@ impl Trash {
 
     pub(super) fn dir(&self) -> &Path {
         &self.dir
+    }
+
+    /// How many committed offsets the logs have dropped after an accident, to fetch them again.
+    pub fn refetched_records(&self) -> u64 {
+        self.refetched.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn note_refetched(&self, count: u64) {
+        self.refetched.fetch_add(count, Ordering::Relaxed);
     }
 
     pub(super) fn file_system(&self) -> &FileSystem {

@@ -7,10 +7,11 @@
 //! next` for records that the log has lost, and `partition.metadata` has `version: 0` and
 //! `topic_id: <id>`. A further line of it names the partition, which shows a misplaced folder.
 //!
-//! One wrong digit could delete records, so all but the epochs, which the inventory covers, get a
-//! CRC-32C where Kafka does not look. `partition.metadata` has it in a third line. The others allow
-//! no further line or word, so their last entry ends in 32 blanks: a space for each 0 bit and a tab
-//! for each 1 bit. Files of other programs have no CRC, and are taken as they are.
+//! One wrong digit could delete records, so all get a CRC-32C where Kafka does not look.
+//! `partition.metadata` has it in a third line. The others allow no further line or word, so their
+//! last entry ends in 32 blanks: a space for each 0 bit and a tab for each 1 bit. They all look
+//! alike, so the number of tabs before that entry's last word says which file it is. Files of other
+//! programs have neither, and are taken as they are.
 //!
 //! Invalid content is returned as [`Content::Damaged`]; each caller decides what to do without it.
 
@@ -45,6 +46,18 @@ pub(crate) const DAMAGED_OFFSETS_FILE: &str = "damaged-offsets";
 /// One entry: the log and the segment that the scrub has checked last.
 pub(crate) const SCRUB_FILE: &str = "scrub-offset-checkpoint";
 
+/// A file's place in this list, from 1, is the number of tabs that identify it.
+const TABBED_FILES: [&str; 8] = [
+    RECOVERY_POINT_FILE,
+    HIGH_WATERMARK_FILE,
+    LOG_START_FILE,
+    CLEANER_FILE,
+    SCRUB_FILE,
+    LEADER_EPOCH_FILE,
+    MISSING_OFFSETS_FILE,
+    DAMAGED_OFFSETS_FILE,
+];
+
 /// The offsets from `first` up to, but not including, `next`. Among missing offsets, an empty range
 /// says that the log may have had an unknown number of records from there on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,28 +82,43 @@ fn checksum_blanks(text: &str) -> String {
     (0..u32::BITS).map(|bit| if (crc >> bit) & 1 == 0 { ' ' } else { '\t' }).collect()
 }
 
-/// Adds the CRC to lines of version, count and entries, unless there are no entries.
-fn with_checksum(text: String) -> String {
-    let body = text.trim_end();
-    if body.lines().nth(2).is_none() { text } else { format!("{body}{}\n", checksum_blanks(body)) }
+fn tabs_of(path: &Path) -> usize {
+    TABBED_FILES.iter().position(|name| path.ends_with(name)).map_or(0, |place| place + 1)
 }
 
-fn check_checksum(text: &str) -> Result<(), String> {
+/// Adds the tabs and the CRC to lines of version, count and entries, unless there are no entries.
+fn with_checksum(text: String, path: &Path) -> String {
+    let Some((before, last_word)) = text.trim_end().rsplit_once(' ') else { return text };
+    let body = format!("{before} {}{last_word}", "\t".repeat(tabs_of(path)));
+    format!("{body}{}\n", checksum_blanks(&body))
+}
+
+fn check_checksum(text: &str, path: &Path) -> Result<(), String> {
     let body = text.trim_end();
     let blanks = text.get(body.len()..).and_then(|end| end.strip_suffix('\n'));
-    match blanks.ok_or("its last line is incomplete")? {
-        blanks if blanks.len() < u32::BITS as usize || blanks == checksum_blanks(body) => Ok(()),
-        _ => Err("its checksum is wrong".to_owned()),
+    let blanks = blanks.ok_or("its last line is incomplete")?;
+    if blanks.len() < u32::BITS as usize {
+        return Ok(());
+    }
+    if blanks != checksum_blanks(body) {
+        return Err("its checksum is wrong".to_owned());
+    }
+    match (body.matches('\t').count(), tabs_of(path)) {
+        (found @ 1.., expected @ 1..) if found != expected => {
+            Err("it has the content of another file".to_owned())
+        }
+        _ => Ok(()),
     }
 }
 
 /// Reads the lines after version and count. Each must have `FIELDS` words.
 fn parse_lines<const FIELDS: usize, T>(
+    path: &Path,
     content: &[u8],
     parse: impl Fn([&str; FIELDS]) -> Option<T>,
 ) -> Result<Vec<T>, String> {
     let text = std::str::from_utf8(content).map_err(|_| "it is not text".to_owned())?;
-    check_checksum(text)?;
+    check_checksum(text, path)?;
     let mut lines = text.lines();
     match lines.next() {
         Some("0") => {}
@@ -132,7 +160,7 @@ fn read<T>(
 }
 
 fn write(file_system: &FileSystem, path: &Path, text: String) -> Result<(), StorageError> {
-    let text = with_checksum(text);
+    let text = with_checksum(text, path);
     file_system.write_atomically(path, text.as_bytes()).map_err(StorageError::io("write", path))
 }
 
@@ -144,7 +172,7 @@ pub(crate) fn read_offsets(
         let topic_partition = TopicPartition::new(topic, partition.parse().ok()?);
         Some((topic_partition, offset.parse().ok()?))
     };
-    read(file_system, path, |content| Ok(parse_lines(content, parse)?.into_iter().collect()))
+    read(file_system, path, |content| Ok(parse_lines(path, content, parse)?.into_iter().collect()))
 }
 
 pub(crate) fn write_offsets(
@@ -168,8 +196,9 @@ pub(crate) fn read_epochs(
         let leader_epoch = leader_epoch.parse().ok()?;
         Some(EpochEntry { leader_epoch, start_offset: start_offset.parse().ok()? })
     };
-    read(file_system, &folder.join(LEADER_EPOCH_FILE), |content| {
-        let entries = parse_lines(content, parse)?;
+    let path = folder.join(LEADER_EPOCH_FILE);
+    read(file_system, &path, |content| {
+        let entries = parse_lines(&path, content, parse)?;
         let epochs = LeaderEpochs::from_entries(entries.iter().copied());
         if epochs.entries() == entries {
             Ok(epochs)
@@ -190,7 +219,7 @@ pub(crate) fn write_epochs(
         let _ = writeln!(text, "{} {}", entry.leader_epoch, entry.start_offset);
     }
     let path = folder.join(LEADER_EPOCH_FILE);
-    let written = file_system.replace(&path, text.as_bytes(), syncing);
+    let written = file_system.replace(&path, with_checksum(text, &path).as_bytes(), syncing);
     written.map_err(StorageError::io("write", &path))
 }
 
@@ -204,7 +233,8 @@ pub(crate) fn read_ranges(
         let range = OffsetRange { first: first.parse().ok()?, next: next.parse().ok()? };
         (range.first <= range.next).then_some(range)
     };
-    read(file_system, &folder.join(name), |content| parse_lines(content, parse))
+    let path = folder.join(name);
+    read(file_system, &path, |content| parse_lines(&path, content, parse))
 }
 
 /// Replaces the file, or removes it if nothing is missing. This is on disk when the call returns.
@@ -263,7 +293,7 @@ pub(crate) fn read_topic_id(
     }
 }
 
-fn checksum_of(bytes: &[u8]) -> String {
+pub(crate) fn checksum_of(bytes: &[u8]) -> String {
     format!("{:08x}", crc32c::checksum(bytes))
 }
 
@@ -307,7 +337,10 @@ mod tests {
         ]);
         write_offsets(&files, &path, &offsets).unwrap();
         let text = std::fs::read_to_string(&path).unwrap();
-        assert_eq!(text.trim_end(), "0\n2\na.b-c 12 9223372036854775807\nb 0 7");
+        assert_eq!(text.trim_end(), "0\n2\na.b-c 12 9223372036854775807\nb 0 \t7");
+        let other = folder.path().join(LOG_START_FILE);
+        std::fs::write(&other, &text).unwrap();
+        assert!(matches!(read_offsets(&files, &other).unwrap(), Content::Damaged(_)), "swapped");
         assert_eq!(read_offsets(&files, &path).unwrap(), Content::Found(offsets.clone()));
         for bit in 0..8 * text.len() {
             let mut flipped = text.clone().into_bytes();

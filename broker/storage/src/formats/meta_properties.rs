@@ -1,11 +1,13 @@
 //! `meta.properties`: which broker and cluster a log directory belongs to. Version 1, as Kafka 4
 //! writes it, has `cluster.id`, `node.id` and `directory.id`. Version 0 of older Kafka versions
-//! (`broker.id`) is read too, and so is [`ADOPTED_VERSION`].
+//! (`broker.id`) is read too, and so is [`ADOPTED_VERSION`]. We add a checksum of the three IDs,
+//! which Kafka ignores.
 
 use std::path::Path;
 
 use ottla_common::types::{BrokerId, Uuid};
 
+use super::checkpoints::checksum_of;
 use crate::disk::files::FileSystem;
 use crate::error::StorageError;
 
@@ -14,6 +16,10 @@ pub const FILE: &str = "meta.properties";
 /// Version 1 under a name that Kafka refuses. After an adoption its metadata is outdated, and it
 /// would set aside the logs of topics that were created since.
 pub const ADOPTED_VERSION: &str = "adopted";
+
+const CHECKSUM_KEY: &str = "ottla.checksum";
+
+const REMEDY: &str = "restore it, or delete it if the directory is this broker's";
 
 /// Everything may be missing in a directory that was never used.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -35,22 +41,19 @@ impl MetaProperties {
             return Ok(None);
         };
         let wrong = |what: String| StorageError::WrongDirectory { path: path.clone(), what };
-        let text = String::from_utf8(content).map_err(|_| {
-            wrong(
-                "it is not text; restore it, or delete it if the directory is this broker's"
-                    .to_owned(),
-            )
-        })?;
+        let text = String::from_utf8(content);
+        let text = text.map_err(|_| wrong(format!("it is not text; {REMEDY}")))?;
         let mut properties = Self::default();
-        let mut version = None;
+        let (mut version, mut checksum) = (None, None);
         for line in text.lines().map(str::trim) {
             let Some((key, value)) = line.split_once('=').filter(|_| !line.starts_with('#')) else {
                 continue;
             };
             let value = value.trim();
-            let invalid = || wrong(format!("invalid line {line:?}"));
+            let invalid = || wrong(format!("it has the invalid line {line:?}; {REMEDY}"));
             match key.trim() {
                 "version" => version = Some(value.to_owned()),
+                CHECKSUM_KEY => checksum = Some(value),
                 "cluster.id" => properties.cluster_id = Some(value.replace('\\', "")),
                 "node.id" | "broker.id" => {
                     let id = value.parse().map_err(|_| invalid())?;
@@ -62,29 +65,38 @@ impl MetaProperties {
                 _ => {}
             }
         }
+        if checksum.is_some_and(|stored| stored != properties.checksum()) {
+            return Err(wrong(format!(
+                "it is damaged; {REMEDY}. If you have edited it, remove its line {CHECKSUM_KEY}"
+            )));
+        }
         match version.as_deref() {
             Some("0" | "1" | ADOPTED_VERSION) => Ok(Some(properties)),
-            Some(other) => Err(wrong(format!("its version is {other:?}, not 0 or 1"))),
-            None => Err(wrong(
-                "it has no version; restore it, or delete it if the directory is this broker's"
-                    .to_owned(),
-            )),
+            Some(other) => Err(wrong(format!("its version is {other:?}, not 0 or 1; {REMEDY}"))),
+            None => Err(wrong(format!("it has no version; {REMEDY}"))),
         }
+    }
+
+    fn lines(&self) -> String {
+        let cluster = self.cluster_id.as_ref().map(|id| format!("cluster.id={id}\n"));
+        let directory = self.directory_id.map(|id| format!("directory.id={id}\n"));
+        let broker = self.broker_id.map(|id| format!("node.id={id}\n"));
+        [cluster, directory, broker].into_iter().flatten().collect()
+    }
+
+    fn checksum(&self) -> String {
+        checksum_of(self.lines().as_bytes())
+    }
+
+    /// Whether the file is as an earlier version wrote it. Those of other programs stay as they are.
+    pub(crate) fn lacks_checksum(&self, file_system: &FileSystem, dir: &Path) -> bool {
+        let earlier = format!("#\n{}version=1\n", self.lines());
+        file_system.read(&dir.join(FILE)).is_ok_and(|content| content == Some(earlier.into_bytes()))
     }
 
     pub fn write(&self, file_system: &FileSystem, dir: &Path) -> Result<(), StorageError> {
         let path = dir.join(FILE);
-        let mut text = String::from("#\n");
-        if let Some(cluster_id) = &self.cluster_id {
-            text.push_str(&format!("cluster.id={cluster_id}\n"));
-        }
-        if let Some(directory_id) = &self.directory_id {
-            text.push_str(&format!("directory.id={directory_id}\n"));
-        }
-        if let Some(broker_id) = &self.broker_id {
-            text.push_str(&format!("node.id={broker_id}\n"));
-        }
-        text.push_str("version=1\n");
+        let text = format!("#\n{CHECKSUM_KEY}={}\n{}version=1\n", self.checksum(), self.lines());
         file_system
             .write_atomically(&path, text.as_bytes())
             .map_err(StorageError::io("write", &path))

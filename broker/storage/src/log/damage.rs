@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use super::Log;
 use super::segments::segments_from;
 use crate::formats::checkpoints::OffsetRange;
+use crate::formats::leader_epochs::{EpochEntry, LeaderEpochs};
 use losses::Losses;
 
 /// Why a repair has failed.
@@ -52,11 +53,25 @@ pub(crate) struct DamageRecord {
     losses: Losses,
     /// Why the last repair has left damage, by its first offset.
     obstacles: Mutex<BTreeMap<i64, Obstacle>>,
+    doubts: EpochDoubts,
+}
+
+/// What the start could not find out about a log's leader epochs.
+#[derive(Debug)]
+pub(crate) struct EpochDoubts {
+    /// See [`LogDamage::unconfirmed_epoch`]; with the log's end at the start.
+    pub unconfirmed: Option<(EpochEntry, i64)>,
+    /// The placeholders that it has written without knowing their epochs, in order.
+    pub gaps: Vec<OffsetRange>,
 }
 
 impl DamageRecord {
-    pub(crate) fn new(missing: Vec<OffsetRange>, repairable: Vec<OffsetRange>) -> Self {
-        Self { losses: Losses::new(missing, repairable), obstacles: Mutex::default() }
+    pub(crate) fn new(
+        missing: Vec<OffsetRange>,
+        repairable: Vec<OffsetRange>,
+        doubts: EpochDoubts,
+    ) -> Self {
+        Self { losses: Losses::new(missing, repairable), obstacles: Mutex::default(), doubts }
     }
 }
 
@@ -109,6 +124,29 @@ impl<'a> LogDamage<'a> {
 
     pub(crate) fn set_obstacles(&self, obstacles: BTreeMap<i64, Obstacle>) {
         *self.log.damage.obstacles.lock() = obstacles;
+    }
+
+    /// The leader epoch of the last batch, if the start has found it nowhere else. No CRC covers it.
+    pub fn unconfirmed_epoch(&self) -> Option<EpochEntry> {
+        let (entry, end) = self.log.damage.doubts.unconfirmed?;
+        let offsets = self.log.offsets();
+        (offsets.end == end && offsets.truncations == 0).then_some(entry)
+    }
+
+    /// The missing ranges that could be repaired in place if their leader epochs were known.
+    pub fn gaps_without_epochs(&self) -> Vec<OffsetRange> {
+        let mut gaps = self.missing_offsets();
+        gaps.retain(|gap| self.log.damage.doubts.gaps.contains(gap));
+        gaps
+    }
+
+    /// Takes the epochs that begin in such a gap, or right behind it, from another replica.
+    pub fn fill_epochs(&self, gap: OffsetRange, within: &[EpochEntry]) {
+        let (_writer, own) = (self.log.writer.lock(), self.log.leader_epochs());
+        let before = own.iter().filter(|entry| entry.start_offset < gap.first);
+        let behind = own.iter().filter(|entry| entry.start_offset > gap.next);
+        let all = before.chain(within).chain(behind).copied();
+        self.log.epochs.replace(LeaderEpochs::from_entries(all));
     }
 
     /// Has the next repair check the segment of this offset.

@@ -24,6 +24,7 @@ pub(crate) fn entry_of(log: &Log) -> (&TopicPartition, KnownLog) {
         recovery_point: offsets.recovery_point,
         epochs_checksum: 0,
         segments: segments.iter().zip(ends).map(describe).collect(),
+        snapshots: log.writer.lock().producers().snapshots().checksums(),
     };
     let epochs_checksum = known.checksum_of(log.epochs().epochs());
     (log.topic_partition(), KnownLog { epochs_checksum, ..known })

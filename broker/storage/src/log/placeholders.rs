@@ -18,8 +18,9 @@ pub(crate) fn empty_batch(
     epochs: &LeaderEpochs,
     options: BatchOptions,
 ) -> Result<Bytes, BatchError> {
-    let latest = epochs.latest().map(|entry| entry.leader_epoch);
-    let partition_leader_epoch = epochs.epoch_for_offset(offsets.first).or(latest).unwrap_or(-1);
+    // The epochs begin at the log's start, which may be inside the first segment.
+    let oldest = epochs.entries().first().map(|entry| entry.leader_epoch);
+    let partition_leader_epoch = epochs.epoch_for_offset(offsets.first).or(oldest).unwrap_or(-1);
     let options = BatchOptions { base_offset: offsets.first, partition_leader_epoch, ..options };
     let mut builder = BatchBuilder::new(options);
     builder.set_last_offset(offsets.next - 1)?;

@@ -12,7 +12,8 @@ use ottla_retention::choice::{Cause, RetentionLimits, Span, Unwanted};
 use ottla_retention::holds::Holds;
 use parking_lot::MutexGuard;
 
-use super::{Log, writer};
+use super::Log;
+use super::writer::{self, LogWriter};
 use crate::error::StorageError;
 
 impl Log {
@@ -77,11 +78,15 @@ impl Log {
         unwanted: Option<Unwanted>,
     ) -> Result<Vec<(Span, Cause)>, StorageError> {
         let mut writer = self.writer()?;
+        let limits = || self.own_limits(is_clock_trusted, unwanted);
+        if !self.cleaning.is_in_progress() {
+            let count = writer.deletable(limits(), now_ms).len();
+            LogWriter::mark_start_ahead(&mut writer, count)?;
+        }
         if self.cleaning.is_in_progress() {
             return Ok(Vec::new());
         }
-        let limits = self.own_limits(is_clock_trusted, unwanted);
-        writer.delete_old_segments(limits, &self.config(), now_ms)
+        writer.delete_old_segments(limits(), &self.config(), now_ms)
     }
 
     fn own_limits(&self, is_clock_trusted: bool, unwanted: Option<Unwanted>) -> RetentionLimits {

@@ -195,11 +195,11 @@ impl SegmentWriter {
         self.store(segments);
     }
 
-    /// Puts `segment` in the place of `sources`, which must be in the list next to one another.
-    pub(crate) fn replace(&mut self, sources: &[Arc<Segment>], segment: Arc<Segment>) {
+    /// Puts `new` in the place of `sources`, which must be in the list next to one another.
+    pub(crate) fn replace(&mut self, sources: &[Arc<Segment>], new: Vec<Arc<Segment>>) {
         let mut segments = self.list.load().to_vec();
         if let Some(place) = self.position_of(sources) {
-            segments.splice(place..place + sources.len(), [segment]);
+            segments.splice(place..place + sources.len(), new);
         }
         self.store(segments);
     }

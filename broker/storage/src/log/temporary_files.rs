@@ -19,6 +19,7 @@ use std::path::Path;
 use tracing::info;
 
 use super::producers::snapshot::SNAPSHOT_SUFFIX;
+use super::start_mark::START_SUFFIX;
 use crate::disk::discard::{Discard, Reason};
 use crate::disk::files::{FileSystem, FolderEntry};
 use crate::error::StorageError;
@@ -39,6 +40,7 @@ pub(crate) struct FolderContents {
     pub base_offsets: BTreeSet<i64>,
     /// The offsets of the producer snapshots.
     pub snapshots: BTreeSet<i64>,
+    pub start_marks: BTreeSet<i64>,
     /// Base offsets before the first segment that have indexes but no `.log` file of any suffix:
     /// somebody has removed it. The indexes stay until recovery has recorded that.
     pub removed: BTreeSet<i64>,
@@ -69,6 +71,7 @@ pub(crate) fn resolve<'a>(
     let mut contents = FolderContents { removed, ..FolderContents::default() };
     contents.base_offsets.extend(names.iter().filter_map(|name| offset_of(name, ".log")));
     contents.snapshots.extend(names.iter().filter_map(|name| offset_of(name, SNAPSHOT_SUFFIX)));
+    contents.start_marks.extend(names.iter().filter_map(|name| offset_of(name, START_SUFFIX)));
     for base_offset in find_overlapped(file_system, folder, &files)? {
         remove(&format!("{base_offset:020}.log"))?;
         contents.base_offsets.remove(&base_offset);

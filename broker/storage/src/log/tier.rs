@@ -14,6 +14,7 @@ use super::folder::LogFolder;
 use super::producers::entry::RestoredProducer;
 use super::producers::marker::find_marker;
 use super::producers::{ProducerBatch, ProducerState, Producers, snapshot};
+use super::writer::LogWriter;
 use crate::error::StorageError;
 use crate::formats::leader_epochs::{EpochEntry, LeaderEpochs};
 use crate::segment::Segment;
@@ -165,7 +166,11 @@ impl Log {
         if self.offsets().synced < remote_end_offset {
             self.flush()?;
         }
-        let count = self.writer()?.evict(limits, remote_end_offset, &self.config(), now_ms)?;
+        let mut writer = self.writer()?;
+        let count = writer.evictable(limits, remote_end_offset, now_ms);
+        LogWriter::mark_start_ahead(&mut writer, count)?;
+        let count = writer.evict(limits, remote_end_offset, &self.config(), now_ms)?;
+        drop(writer);
         if limits.max_bytes == Some(0) {
             // The room is wanted now. Readers keep the files that they have open.
             self.remove_deleted_files(i64::MAX);
@@ -175,9 +180,9 @@ impl Log {
 
     /// The log's start with the producers there, as far as a snapshot has them.
     pub fn start_with_producers(&self) -> Result<(i64, ProducerSeed), StorageError> {
-        let _writer = self.writer()?;
+        let mut writer = self.writer()?;
         let start = self.local_start_offset();
-        let read = snapshot::read(self.folder.file_system(), self.folder(), start)?;
+        let read = writer.producers().snapshots().read(start)?;
         Ok((start, ProducerSeed(read.unwrap_or_default())))
     }
 

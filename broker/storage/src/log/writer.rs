@@ -18,6 +18,7 @@ use super::folder::LogFolder;
 use super::leader_epoch_cache::LeaderEpochCache;
 use super::producers::ProducerStateManager;
 use super::segments::{SegmentList, SegmentWriter};
+use super::start_mark::StartMark;
 use super::written_start::WrittenStart;
 use crate::disk::discard::Reason;
 use crate::error::StorageError;
@@ -37,6 +38,7 @@ pub(crate) struct LogWriter {
     epochs: Arc<LeaderEpochCache>,
     producers: ProducerStateManager,
     early_roll: EarlyRoll,
+    start_mark: Arc<StartMark>,
 }
 
 impl LogWriter {
@@ -46,9 +48,11 @@ impl LogWriter {
         offsets: Arc<OffsetTracker>,
         epochs: Arc<LeaderEpochCache>,
         producers: ProducerStateManager,
+        start_mark: StartMark,
     ) -> Self {
         let segments = SegmentWriter::new(folder.clone(), segments);
-        Self { folder, segments, offsets, epochs, producers, early_roll: EarlyRoll::default() }
+        let (early_roll, start_mark) = (EarlyRoll::default(), Arc::new(start_mark));
+        Self { folder, segments, offsets, epochs, producers, early_roll, start_mark }
     }
 
     pub(crate) fn producers(&mut self) -> &mut ProducerStateManager {

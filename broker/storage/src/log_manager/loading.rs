@@ -9,8 +9,9 @@ use ottla_common::types::{TopicPartition, Uuid};
 use tracing::{error, info, warn};
 
 use crate::dir::completed_moves::may_be_complete;
+use crate::dir::generation::GenerationFile;
 use crate::dir::log_dirs::LogDir;
-use crate::dir::open_options::OpenOptions;
+use crate::dir::open_options::{OpenOptions, StartMarks};
 use crate::disk::files::{FileSystem, Syncing};
 use crate::disk::folder_names::{
     DELETE_SUFFIX, FUTURE_SUFFIX, STRAY_SUFFIX, TRASH_FOLDER, parse_folder, parse_unique,
@@ -174,10 +175,11 @@ fn load_logs(
     if !loaded.was_clean && !logs.is_empty() {
         info!(directory = %dir.path().display(), logs = logs.len(), "recovering after a crash");
     }
-    // Recovery treats records missing before these ends as lost. Generation 0 (see `generation`)
-    // means that only other programs, such as Kafka, have used the directory. Their checkpoints may
-    // name deleted logs, and recovery points beyond the end of a log.
-    if dir.generation().number() > 0 {
+    // Recovery treats records missing before these ends as lost. Without a generation, only other
+    // programs, such as Kafka, have used the directory. Their checkpoints may name deleted logs,
+    // and recovery points beyond the end of a log.
+    let generation = dir.generation().found();
+    if generation != GenerationFile::Absent {
         for (name, recovery_point) in &checkpoints.recovery_points {
             ends.entry(name.clone()).or_insert(*recovery_point);
         }
@@ -191,10 +193,26 @@ fn load_logs(
     let is_same_boot = dir.generation().is_same_boot();
     // After a crash every log needs a sync. For many, one sync of the whole volume is faster.
     let syncing = dir.syncing(if was_clean { 0 } else { logs.len() });
+    let may_be_kafkas = dir.is_adopted();
+    let start_marks = match generation {
+        GenerationFile::WithoutChecksum => StartMarks::Outdated,
+        GenerationFile::Absent if may_be_kafkas => StartMarks::Outdated,
+        GenerationFile::Absent | GenerationFile::Lost => StartMarks::Optional,
+        GenerationFile::Verified => StartMarks::Required,
+    };
     let options = |topic_partition: &TopicPartition| {
         let options = OpenOptions::new(&checkpoints, topic_partition, now_ms);
         let known_end = ends.get(topic_partition).copied().unwrap_or(0);
-        OpenOptions { was_clean, is_same_boot, known_end, is_journal_damaged, syncing, ..options }
+        OpenOptions {
+            was_clean,
+            is_same_boot,
+            known_end,
+            is_journal_damaged,
+            start_marks,
+            may_be_kafkas,
+            syncing,
+            ..options
+        }
     };
     for folder in futures {
         // The recovery point may be that of a log of the same name.

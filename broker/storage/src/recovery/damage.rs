@@ -23,7 +23,6 @@ use crate::formats::checkpoints::{
 };
 use crate::formats::leader_epochs::LeaderEpochs;
 use crate::log::placeholders::placeholder;
-use crate::log::temporary_files::FolderContents;
 use crate::segment::batch_scan::{BatchScan, ScannedBatch};
 use crate::segment::verification::find_intact;
 
@@ -116,9 +115,7 @@ impl Recovery<'_> {
             file.sync_data()
         };
         self.note_missing(lost)?;
-        if knows_epochs {
-            self.note_repairable(lost)?;
-        }
+        self.note_repairable(lost, knows_epochs)?;
         write().map_err(StorageError::io("repair", path))?;
         let mut discard = self.discard(Reason::Repair { valid_until: lost.first });
         discard.middle(segment.file(), position..next.position, lost.first..lost.next, &aside)?;
@@ -194,25 +191,6 @@ impl Recovery<'_> {
         self.options.recovery_point.max(self.options.known_end)
     }
 
-    /// Records that the first segments are gone, unless retention may have deleted them.
-    pub(super) fn note_removed_start(&self, contents: &FolderContents) -> Result<(), StorageError> {
-        let expected = self.expected.and_then(|expected| expected.first_base_offset());
-        let first = expected.or(contents.removed.first().copied());
-        if let (Some(first), Some(&next)) = (first, contents.base_offsets.first()) {
-            self.note_missing(OffsetRange {
-                first: first.max(self.options.log_start_offset),
-                next,
-            })?;
-        }
-        for &base_offset in &contents.removed {
-            for suffix in [".index", ".timeindex", ".txnindex"] {
-                let path = segment_file(self.folder, base_offset, suffix);
-                self.file_system.remove(&path).map_err(StorageError::io("remove", &path))?;
-            }
-        }
-        Ok(())
-    }
-
     /// Records on disk that the log may have had records from `end` on, so that it does not lead
     /// while another replica can.
     pub(super) fn note_doubtful_end(&self, end: i64) -> Result<(), StorageError> {
@@ -257,8 +235,16 @@ impl Recovery<'_> {
     }
 
     /// Records on disk that a placeholder stands for damaged bytes in the middle of the log, so
-    /// that a copy of those batches alone would make it whole.
-    pub(super) fn note_repairable(&self, lost: OffsetRange) -> Result<(), StorageError> {
+    /// that a copy of those batches alone would make it whole. That needs their leader epochs.
+    pub(super) fn note_repairable(
+        &self,
+        lost: OffsetRange,
+        knows_epochs: bool,
+    ) -> Result<(), StorageError> {
+        if !knows_epochs {
+            self.gaps_without_epochs.borrow_mut().extend((lost.first < lost.next).then_some(lost));
+            return Ok(());
+        }
         let mut repairable = self.repairable.borrow_mut();
         if lost.first >= lost.next || repairable.contains(&lost) {
             return Ok(());

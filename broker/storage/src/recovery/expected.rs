@@ -60,9 +60,19 @@ impl Expected {
         }
     }
 
-    /// Where the first segment must begin, if retention cannot have deleted it.
-    pub(crate) fn first_base_offset(&self) -> Option<i64> {
-        self.log.segments.first().filter(|_| self.is_exact).map(|first| first.base_offset)
+    pub(crate) fn is_exact(&self) -> bool {
+        self.is_exact
+    }
+
+    /// Where the segment began that had this offset, or else the first one.
+    pub(crate) fn base_at(&self, offset: i64) -> Option<i64> {
+        let mut bases = self.log.segments.iter().map(|segment| segment.base_offset);
+        bases.clone().rfind(|base| *base <= offset).or(bases.next())
+    }
+
+    /// The CRCs of the producer snapshots that no truncation has replaced, by offset.
+    pub(crate) fn snapshots(&self) -> impl Iterator<Item = (i64, u32)> {
+        self.log.snapshots.range(..=self.unchanged_until).map(|(offset, crc)| (*offset, *crc))
     }
 
     /// The offset up to which these epochs are known to be right; `None` if all are.
@@ -88,15 +98,29 @@ impl Expected {
         next_base: i64,
     ) -> bool {
         let was_longer = |it: &KnownSegment| it.size > segment.size() && it.end_offset > end_offset;
-        // A copy from before a compaction is larger, and lacks the segments that were merged in.
-        let was_merged = |it: &KnownSegment| it.size < segment.size() && it.end_offset == next_base;
         let is_between =
             |it: &KnownSegment| it.size > 0 && (end_offset..next_base).contains(&it.base_offset);
         end_offset < next_base
-            && (self
-                .segment_at(segment.base_offset())
-                .is_some_and(|it| was_longer(it) || was_merged(it))
+            && (self.segment_at(segment.base_offset()).is_some_and(was_longer)
+                || self.is_outdated(segment, end_offset, next_base)
                 || self.log.segments.iter().any(is_between))
+    }
+
+    /// Whether a segment that was read is a copy from before a compaction. That is larger, and
+    /// lacks the segments that were merged in. Compaction itself may add a few bytes.
+    pub(crate) fn is_outdated(&self, segment: &Segment, end_offset: i64, next_base: i64) -> bool {
+        self.segment_at(segment.base_offset()).is_some_and(|known| {
+            known.fingerprint.is_some()
+                && known.size < segment.size()
+                && known.end_offset == next_base
+                && (self.is_exact || end_offset < next_base)
+        })
+    }
+
+    /// Whether a segment had its present size when it was last followed by this base offset.
+    pub(crate) fn lists(&self, segment: &Segment, next_base: i64) -> bool {
+        let known = self.segment_at(segment.base_offset()).filter(|known| known.size > 0);
+        known.is_some_and(|known| (known.size, known.end_offset) == (segment.size(), next_base))
     }
 
     fn segment_at(&self, base_offset: i64) -> Option<&KnownSegment> {

@@ -34,9 +34,9 @@ impl Recovery<'_> {
             // A segment that ends at the recovery point may have been active at that checkpoint.
             // Then its batches were on disk, but not its indexes.
             let was_active = !self.options.was_clean && end_offset == self.options.recovery_point;
-            if was_active || !self.is_unchanged(segment, end_offset)? {
+            if was_active || !self.is_unchanged(segment, next)? {
                 info!(file = %segment.file().path().display(), "rebuilding the indexes");
-                self.verify(segment, end_offset)?;
+                self.verify(segment, next)?;
                 let before = segments.get(..number).unwrap_or_default();
                 self.rebuild_aborted(segment, before, snapshots)?;
                 self.rebuild_indexes(segment, end_offset)?;
@@ -46,11 +46,13 @@ impl Recovery<'_> {
     }
 
     /// Whether a closed segment and its indexes can be used unread.
-    fn is_unchanged(&self, segment: &Segment, end_offset: i64) -> Result<bool, StorageError> {
+    fn is_unchanged(&self, segment: &Segment, next: &Segment) -> Result<bool, StorageError> {
+        let end_offset = next.base_offset();
         match self.expected {
             Some(expected) => Ok(expected.end_if_unchanged(segment) == Some(end_offset)),
             None if segment.state().read().aborted.is_damaged() => Ok(false),
-            None => self.has_sane_indexes(segment, end_offset),
+            None => Ok(self.has_sane_indexes(segment, end_offset)?
+                && (self.options.may_be_kafkas || end_of_batches(segment)? == Some(end_offset))),
         }
     }
 
@@ -58,7 +60,8 @@ impl Recovery<'_> {
     ///
     /// # Errors
     /// `Corrupt` if any is damaged or missing. The caller then repairs the whole log.
-    fn verify(&self, segment: &Segment, next_base: i64) -> Result<(), StorageError> {
+    fn verify(&self, segment: &Segment, next: &Segment) -> Result<(), StorageError> {
+        let next_base = next.base_offset();
         let corrupt = |what| StorageError::Corrupt { path: segment.file().path().to_owned(), what };
         let mut scan = BatchScan::new(segment.file(), 0, segment.size(), SEQUENTIAL_PIECE_BYTES);
         let invalid = |error: ScanError| error.into_storage_error(segment.file());
@@ -71,11 +74,10 @@ impl Recovery<'_> {
             }
             end_offset = batch.header.next_offset();
         }
-        match self.expected.is_some_and(|it| it.had_records_behind(segment, end_offset, next_base))
-        {
-            true => Err(corrupt(format!("the records from offset {end_offset} on are missing"))),
-            false => Ok(()),
+        if self.lacks_end(segment, end_offset, next, true)? {
+            return Err(corrupt(format!("the records from offset {end_offset} on are missing")));
         }
+        Ok(())
     }
 
     /// Whether a closed segment's indexes are plausible.
@@ -161,5 +163,22 @@ impl Recovery<'_> {
         }
         let written = segment.seal().and_then(|()| segment.sync_indexes());
         unless_full(written.map_err(segment.error("index")))
+    }
+}
+
+/// The offset behind a segment's last batch, found through its index; `None` if that fails.
+fn end_of_batches(segment: &Segment) -> Result<Option<i64>, StorageError> {
+    let last = segment.state().read().offset_index.last();
+    let position = last.map_err(segment.error("read the index of"))?.map_or(0, |it| it.position);
+    let mut scan =
+        BatchScan::new(segment.file(), position.into(), segment.size(), LOOKUP_PIECE_BYTES);
+    let mut end_offset = segment.base_offset();
+    loop {
+        match scan.next_batch() {
+            Ok(Some(batch)) => end_offset = batch.header.next_offset(),
+            Ok(None) => return Ok(Some(end_offset)),
+            Err(ScanError::Invalid { .. }) => return Ok(None),
+            Err(ScanError::Io(source)) => return Err(segment.error("read")(source)),
+        }
     }
 }

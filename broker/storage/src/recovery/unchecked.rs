@@ -45,15 +45,15 @@ impl Recovery<'_> {
             if number > first {
                 unless_full(snapshots.write(segment.base_offset(), producers.producers()))?;
             }
-            let next_base = segments.get(number + 1).map(|next| next.base_offset());
-            let failure = self.rescan(&segment, next_base, &mut producers, epochs)?;
-            let (is_cut, mut is_repairable) = (failure.is_some(), false);
+            let later = segments.get(number + 1..).unwrap_or_default();
+            let failure = self.rescan(&segment, later, &mut producers, epochs)?;
+            let (is_cut, mut knows_epochs) = (failure.is_some(), false);
             // Whether missing bytes were once complete. If so, this is damage: what follows is
             // kept, and `fill` puts an empty batch in the gap. If not, the log ends here.
-            let mut was_whole =
-                self.options.is_same_boot || segment.end_offset() < self.whole_until();
+            let mut was_whole = self.options.is_same_boot
+                || segment.end_offset() < self.whole_until()
+                || self.may_be_synced();
             if let Some(failure) = failure {
-                let later = segments.get(number + 1..).unwrap_or_default();
                 let damage = self.assess(&segment, &failure, later)?;
                 was_whole = damage.was_whole;
                 if was_whole && let Some(next) = damage.next {
@@ -67,7 +67,7 @@ impl Recovery<'_> {
                 if was_whole && let Some(next) = later.first() {
                     let length = segment.file().length().map_err(segment.error("read"))?;
                     let next = first_header(next);
-                    is_repairable =
+                    knows_epochs =
                         self.find_lost_epochs(&segment, failure.position..length, &next, epochs);
                 }
                 self.cut(&segment, failure.position, segment.end_offset())?;
@@ -82,15 +82,15 @@ impl Recovery<'_> {
                 }
                 break;
             };
-            if !is_cut && !self.lost_its_end(&segment, &next)? {
+            let lost = OffsetRange { first: segment.end_offset(), next: next.base_offset() };
+            if !is_cut && !self.lacks_end(&segment, lost.first, &next, self.may_be_synced())? {
                 unless_full(segment.seal().map_err(segment.error("close the indexes of")))?;
-            } else if was_whole && segment.end_offset() <= next.base_offset() {
-                let lost = OffsetRange { first: segment.end_offset(), next: next.base_offset() };
-                self.fill(&segment, lost.next, epochs)?;
-                if is_repairable && segment.end_offset() == lost.next {
-                    self.note_repairable(lost)?;
+            } else if was_whole && lost.first <= lost.next {
+                if !is_cut {
+                    knows_epochs =
+                        self.find_lost_epochs(&segment, 0..0, &first_header(&next), epochs);
                 }
-                unless_full(segment.seal().map_err(segment.error("close the indexes of")))?;
+                self.fill_before(&segment, &next, knows_epochs, epochs)?;
             } else {
                 self.end_log_at(&segment, segments.get(number..).unwrap_or_default())?;
                 segments.truncate(number);
@@ -102,6 +102,31 @@ impl Recovery<'_> {
                 .map_err(StorageError::io("flush", self.folder))?;
         }
         Ok(producers)
+    }
+
+    /// Whether the segments that are read may all have been on disk. Otherwise they lie behind the
+    /// recovery point, where compaction leaves no gaps.
+    fn may_be_synced(&self) -> bool {
+        self.options.was_clean || self.options.recovery_point_is_lost
+    }
+
+    /// Closes a segment that has lost its end, with a placeholder up to the next one.
+    fn fill_before(
+        &self,
+        segment: &Segment,
+        next: &Segment,
+        knows_epochs: bool,
+        epochs: &LeaderEpochs,
+    ) -> Result<(), StorageError> {
+        let lost = OffsetRange { first: segment.end_offset(), next: next.base_offset() };
+        // Retention goes by the file's time if a segment has no records.
+        let newest_ms = segment.written_ms().min(next.written_ms());
+        self.fill(segment, lost.next, epochs)?;
+        let _ = self.file_system.set_modified_ms(segment.file().path(), newest_ms);
+        if segment.end_offset() == lost.next {
+            self.note_repairable(lost, knows_epochs)?;
+        }
+        unless_full(segment.seal().map_err(segment.error("close the indexes of")))
     }
 
     /// Continues the newest segment as a clean stop left it. Returns `false` if it is not so.
@@ -141,7 +166,7 @@ impl Recovery<'_> {
     fn rescan(
         &self,
         segment: &Segment,
-        next_base: Option<i64>,
+        later: &[Arc<Segment>],
         producers: &mut ProducerState,
         epochs: &mut LeaderEpochs,
     ) -> Result<Option<Failure>, StorageError> {
@@ -158,6 +183,7 @@ impl Recovery<'_> {
         }
         self.reset_aborted(segment)?;
         let mut scan = BatchScan::new(segment.file(), 0, length, SEQUENTIAL_PIECE_BYTES);
+        let next_base = later.first().map(|next| next.base_offset());
         loop {
             match self.next_checked(&mut scan, segment, next_base) {
                 Ok(None) => return Ok(None),
@@ -165,43 +191,12 @@ impl Recovery<'_> {
                 Err(ScanError::Invalid { position, what }) => {
                     return Ok(Some(Failure { position, what }));
                 }
-                Ok(Some(batch)) => self.add(segment, &batch, producers, epochs)?,
+                Ok(Some(batch)) => {
+                    self.note_epoch(epochs, segment, &batch, later);
+                    self.add(segment, &batch, producers)?;
+                }
             }
         }
-    }
-
-    /// Whether a segment ends before the next one begins: unsynced data at the end of a file may be
-    /// lost without a trace. The next segments must then go, or the log would have a hole.
-    /// (Compaction, which leaves gaps on purpose, moves the recovery point past them first.)
-    fn lost_its_end(&self, segment: &Segment, next: &Segment) -> Result<bool, StorageError> {
-        let end_offset = segment.end_offset();
-        if self
-            .expected
-            .is_some_and(|it| it.had_records_behind(segment, end_offset, next.base_offset()))
-        {
-            return Ok(true);
-        }
-        if self.is_deleted_before(next.base_offset()) {
-            return Ok(false);
-        }
-        if self.options.was_clean || self.options.recovery_point_is_lost {
-            // The gap may be one that compaction left.
-            return Ok(false);
-        }
-        // The log leaves a gap only before a batch that a segment's indexes could not reach.
-        let is_hole = next.base_offset() != end_offset
-            && reach_of_first_batch(next)?.saturating_sub(end_offset) <= i64::from(i32::MAX);
-        if is_hole {
-            let (file, next) = (segment.file().path().display(), next.base_offset());
-            warn!(%file, end_offset, next, "the end of a segment was not completely written");
-        }
-        Ok(is_hole)
-    }
-
-    /// Whether all records before `offset` were deleted, so that a gap there is no damage. A log
-    /// has one after it was truncated to a start that lies inside a batch.
-    fn is_deleted_before(&self, offset: i64) -> bool {
-        offset <= self.options.log_start_offset
     }
 
     fn next_checked(
@@ -217,8 +212,13 @@ impl Recovery<'_> {
             let state = segment.state().read();
             (state.end_offset, state.offset_index.can_hold(batch.header.last_offset()))
         };
+        // As in a file that has the name of an earlier one. A repair that splits a placeholder
+        // creates the next segment first.
+        let is_misplaced = next_base.is_some_and(|base| base < batch.header.next_offset())
+            && (batch.header.base_offset > end_offset || is_placeholder(&batch.header));
         if batch.header.base_offset < end_offset
             || !can_hold
+            || is_misplaced
             || self.has_raised_offset(segment, &batch, next_base)?
         {
             return invalid(format!(
@@ -265,10 +265,14 @@ impl Recovery<'_> {
         segment: &Segment,
         batch: &ScannedBatch,
         producers: &mut ProducerState,
-        epochs: &mut LeaderEpochs,
     ) -> Result<(), StorageError> {
-        self.note_epoch(epochs, segment, batch);
         let (header, end_offset) = (&batch.header, segment.end_offset());
+        if self.has_lost_ranges.get() && is_placeholder(header) {
+            self.note_missing(OffsetRange {
+                first: header.base_offset,
+                next: header.next_offset(),
+            })?;
+        }
         let has_gap =
             header.base_offset > end_offset && !self.is_deleted_before(header.base_offset);
         let is_compacted = self.is_compacted.get()
@@ -293,18 +297,4 @@ fn first_header(segment: &Segment) -> BatchHeader {
     let partition_leader_epoch =
         first.map_or(i32::MAX, |first| first.header.partition_leader_epoch);
     BatchHeader { base_offset: segment.base_offset(), partition_leader_epoch, ..Default::default() }
-}
-
-/// The last offset of the valid batch at a segment's base offset; the base offset if there is none.
-fn reach_of_first_batch(segment: &Segment) -> Result<i64, StorageError> {
-    let length = segment.file().length().map_err(segment.error("read"))?;
-    let mut scan = BatchScan::new(segment.file(), 0, length, SEQUENTIAL_PIECE_BYTES);
-    match scan.next_batch() {
-        Ok(Some(batch)) if batch.header.base_offset == segment.base_offset() => {
-            let is_valid = scan.has_right_crc(&batch).map_err(segment.error("read"))?;
-            Ok(if is_valid { batch.header.last_offset() } else { segment.base_offset() })
-        }
-        Err(ScanError::Io(source)) => Err(segment.error("read")(source)),
-        Ok(_) | Err(ScanError::Invalid { .. }) => Ok(segment.base_offset()),
-    }
 }

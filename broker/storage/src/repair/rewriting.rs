@@ -22,7 +22,8 @@ use crate::segment::batch_scan::{BatchScan, ScanError};
 use crate::segment::damage::Extent;
 
 impl Repair<'_> {
-    /// `parts` are in order, and include all damage of the segment.
+    /// `parts` are in order, and include all damage of the segment. If the last one has only the
+    /// first offsets of the segment's last batch, a placeholder, the others get a segment of their own.
     pub(super) fn rewrite(
         &mut self,
         segment: &Arc<Segment>,
@@ -31,14 +32,55 @@ impl Repair<'_> {
         let Some(_excluded) = self.log.cleaning().exclude_for_repair() else { return Ok(()) };
         self.close(segment)?;
         self.log.flush()?;
-        let written = self.write_repaired(segment, parts);
-        let replaced = written.and_then(|is_whole| Ok(is_whole && self.swap(segment, parts)?));
+        let whole = segment.extent();
+        let last = parts.last().filter(|last| last.positions.end == whole.positions.end);
+        let rest =
+            last.map(|last| OffsetRange { first: last.offsets.end, next: whole.offsets.end });
+        let rest = rest.filter(|rest| rest.first < rest.next);
+        let mut replace = || {
+            if !self.write_repaired(
+                segment,
+                parts,
+                rest.map_or(whole.offsets.end, |it| it.first),
+            )? {
+                return Ok(false);
+            }
+            rest.map_or(Ok(()), |rest| self.write_rest(segment, rest))?;
+            self.swap(segment, parts, rest)
+        };
+        let replaced = replace();
         if matches!(replaced, Ok(true)) {
             parts.iter().for_each(|part| self.note_repaired(part));
         } else {
             self.log.log_folder().remove_cleaned(segment.base_offset());
+            rest.inspect(|rest| self.log.log_folder().remove_cleaned(rest.first));
         }
         replaced.map(drop)
+    }
+
+    fn create(&self, base_offset: i64) -> Result<Segment, StorageError> {
+        let (file_system, folder) = (self.log.dir().file_system(), self.log.folder());
+        let created = Segment::create_cleaned(file_system, folder, base_offset, self.now_ms);
+        created.map_err(StorageError::io("create a segment in", folder))
+    }
+
+    /// Brings a new segment to disk that takes the place of `source`.
+    fn finish(&self, new: &Segment, source: &Segment) -> Result<(), StorageError> {
+        let sealed = new.seal().and_then(|()| new.sync_data());
+        sealed.and_then(|()| new.sync_indexes()).map_err(new.error("flush"))?;
+        // Retention uses the file's time where records have no timestamps.
+        let file_system = self.log.dir().file_system();
+        if let Ok(modified_ms) = file_system.modified_ms(source.file().path()) {
+            let _ = file_system.set_modified_ms(new.file().path(), modified_ms);
+        }
+        Ok(())
+    }
+
+    fn write_rest(&self, source: &Segment, rest: OffsetRange) -> Result<(), StorageError> {
+        let segment = self.create(rest.first)?;
+        let mut writer = BatchWriter::new(&segment, self.log.config().index_interval_bytes);
+        self.push_empty(&segment, rest, BatchOptions::default(), &mut writer)?;
+        self.finish(&segment, source)
     }
 
     /// Returns `false` if a copy is not available after all.
@@ -46,11 +88,9 @@ impl Repair<'_> {
         &mut self,
         segment: &Segment,
         parts: &[Extent],
+        end_offset: i64,
     ) -> Result<bool, StorageError> {
-        let (file_system, folder) = (self.log.dir().file_system(), self.log.folder());
-        let created =
-            Segment::create_cleaned(file_system, folder, segment.base_offset(), self.now_ms);
-        let repaired = created.map_err(StorageError::io("create a segment in", folder))?;
+        let repaired = self.create(segment.base_offset())?;
         let mut writer = BatchWriter::new(&repaired, self.log.config().index_interval_bytes);
         let mut rest = segment.extent();
         for part in parts {
@@ -69,19 +109,12 @@ impl Repair<'_> {
             }
             (rest.positions.start, rest.offsets.start) = (part.positions.end, part.offsets.end);
         }
-        let end_offset = rest.offsets.end;
         self.copy_intact(segment, rest, &mut writer)?;
         writer.flush()?;
         self.pad(&repaired, end_offset, &mut writer)?;
         let aborted = segment.state().read().aborted.entries().to_vec();
         aborted.into_iter().try_for_each(|entry| writer.push_aborted(entry))?;
-        let sealed = repaired.seal().and_then(|()| repaired.sync_data());
-        sealed.and_then(|()| repaired.sync_indexes()).map_err(repaired.error("flush"))?;
-        // Retention uses the file's time where records have no timestamps.
-        if let Ok(modified_ms) = file_system.modified_ms(segment.file().path()) {
-            let _ = file_system.set_modified_ms(repaired.file().path(), modified_ms);
-        }
-        Ok(true)
+        self.finish(&repaired, segment).map(|()| true)
     }
 
     fn copy_intact(
@@ -122,15 +155,30 @@ impl Repair<'_> {
         // The attribute tells this batch from a placeholder.
         let timestamp_type = TimestampType::LogAppendTime;
         let options = BatchOptions { timestamp_type, ..BatchOptions::default() };
-        let built = empty_batch(gap, &self.log.epochs().epochs(), options);
+        self.push_empty(repaired, gap, options, writer)
+    }
+
+    fn push_empty(
+        &self,
+        segment: &Segment,
+        offsets: OffsetRange,
+        options: BatchOptions,
+        writer: &mut BatchWriter<'_>,
+    ) -> Result<(), StorageError> {
+        let built = empty_batch(offsets, &self.log.epochs().epochs(), options);
         let batch = built.and_then(RecordBatch::parse_one).map_err(io::Error::other);
-        let batch = batch.map_err(repaired.error("append to"))?;
+        let batch = batch.map_err(segment.error("append to"))?;
         writer.push(batch.header, batch.bytes)?;
         writer.flush()
     }
 
     /// Returns `false` if the log has changed meanwhile.
-    fn swap(&self, segment: &Arc<Segment>, parts: &[Extent]) -> Result<bool, StorageError> {
+    fn swap(
+        &self,
+        segment: &Arc<Segment>,
+        parts: &[Extent],
+        rest: Option<OffsetRange>,
+    ) -> Result<bool, StorageError> {
         for damage in segment.damage() {
             self.keep_in_trash(segment, &damage)?;
         }
@@ -144,8 +192,13 @@ impl Repair<'_> {
         }
         let sources = slice::from_ref(segment);
         self.log.retire_entries_of(sources)?;
-        self.log.writer()?.replace_segments(&ReplacedSegments {
+        let mut writer = self.log.writer()?;
+        if let Some(rest) = rest.filter(|_| self.is_current(segment)) {
+            self.log.damage().await_parts(&mut writer, &[rest])?;
+        }
+        writer.replace_segments(&ReplacedSegments {
             sources,
+            second_base_offset: rest.map(|rest| rest.first),
             truncations: self.truncations,
             now_ms: self.now_ms,
             due_ms: self.now_ms.saturating_add(self.log.config().file_delete_delay_ms),

@@ -29,10 +29,7 @@ impl Replayed {
             return Err(invalid(ScanError::damaged(known.positions.start, &known.offsets)));
         }
         let mut scan = segment.scan_from(self.position);
-        while let Some(batch) = scan.next_batch().map_err(invalid)? {
-            if !scan.has_right_crc(&batch).map_err(segment.error("read"))? {
-                return Err(invalid(ScanError::damaged(batch.position, &batch.extent().offsets)));
-            }
+        while let Some(batch) = scan.next_verified().map_err(invalid)? {
             self.aborted.extend(producers.append_scanned(segment, &batch)?);
             self.position = batch.end();
         }

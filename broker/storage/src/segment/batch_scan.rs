@@ -156,6 +156,16 @@ impl<'a> BatchScan<'a> {
         Ok(Some(batch))
     }
 
+    /// [`BatchScan::next_batch`] for callers that act on the header: a wrong CRC is an error.
+    pub(crate) fn next_verified(&mut self) -> Result<Option<ScannedBatch>, ScanError> {
+        match self.next_batch()? {
+            Some(batch) if !self.has_right_crc(&batch)? => {
+                Err(ScanError::damaged(batch.position, &batch.extent().offsets))
+            }
+            batch => Ok(batch),
+        }
+    }
+
     /// Reads the whole batch to check its CRC.
     pub(crate) fn has_right_crc(&mut self, batch: &ScannedBatch) -> io::Result<bool> {
         let mut position = batch.position + CRC_COVERS_FROM;

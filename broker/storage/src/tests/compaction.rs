@@ -122,7 +122,7 @@ fn the_newest_record_of_each_key_stays_where_it_is() {
     assert_eq!(contents(&log), "c=1@2 a=2@3 d=1@4 b=2@5 c=2@6", "the active segment is left alone");
     assert_eq!((log.local_start_offset(), log.log_end_offset()), (0, 7));
     let path = fixture.folder.path().join("cleaner-offset-checkpoint");
-    assert_eq!(std::fs::read_to_string(&path).unwrap().trim_end(), "0\n1\nt 0 6");
+    assert_eq!(std::fs::read_to_string(&path).unwrap().trim_end(), "0\n1\nt 0 \t\t\t\t6");
     assert!(clean_at(&log, NOW_MS, 1 << 16).is_none(), "nothing is dirty");
     let deleted = |name: &(String, (usize, u32))| name.0.ends_with(".deleted");
     assert!(files(log.folder()).iter().any(deleted));
@@ -131,7 +131,7 @@ fn the_newest_record_of_each_key_stays_where_it_is() {
     log.truncate_to(4).unwrap();
     assert_eq!(
         std::fs::read_to_string(&path).unwrap().trim_end(),
-        "0\n1\nt 0 3",
+        "0\n1\nt 0 \t\t\t\t3",
         "a cut log is dirty"
     );
 }

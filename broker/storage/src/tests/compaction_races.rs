@@ -251,7 +251,7 @@ fn a_segment_from_before_a_compaction_is_noticed_after_a_crash() {
     std::fs::write(crashed.path().join(first), older).unwrap();
     let manager = open(crashed.path());
     let missing = manager.log(&key).unwrap().damage().missing_offsets();
-    assert_eq!(missing.iter().map(|it| (it.first, it.next)).collect::<Vec<_>>(), [(5, 6)]);
+    assert_eq!(missing.iter().map(|it| (it.first, it.next)).collect::<Vec<_>>(), [(0, 0), (5, 6)]);
     manager.close(1);
 }
 

@@ -198,7 +198,7 @@ fn a_closed_segment_that_was_removed_or_cut_after_a_clean_stop_is_missed() {
     let manager = open();
     let log = log(&manager);
     assert_eq!(missing(&log), [(0, 6), (12, 18), (26, 30)]);
-    assert_eq!((log.local_start_offset(), log.log_end_offset()), (6, 40));
+    assert_eq!((log.local_start_offset(), log.log_end_offset()), (0, 40));
     let expected: Vec<_> = (6..12).chain(18..26).chain(30..40).collect();
     assert_eq!(offsets_of(&log), expected);
 }

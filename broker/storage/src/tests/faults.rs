@@ -270,7 +270,7 @@ fn a_truncation_is_on_disk_before_the_recovery_point_is_passed() {
     log.dir().checkpoints().update(change).unwrap();
     log.truncate_to(4).unwrap();
     let path = fixture.folder.path().join("recovery-point-offset-checkpoint");
-    assert_eq!(std::fs::read_to_string(path).unwrap().trim_end(), "0\n1\nt 0 4");
+    assert_eq!(std::fs::read_to_string(path).unwrap().trim_end(), "0\n1\nt 0 \t4");
     assert_eq!(log.prepare_checkpoint().unwrap(), 4);
 }
 

@@ -115,7 +115,10 @@ fn retention_deletes_a_segment_only_when_the_next_one_would_survive_a_power_cut(
         }
         log.set_high_watermark(4);
         log.set_config(Arc::new(LogConfig { retention_bytes: 1, ..LogConfig::default() }));
-        faults.fail(FileOperation::SyncFolder, "t-0", io::ErrorKind::StorageFull);
+        // The sync of the start mark would bring the next segment's name to disk too.
+        for _ in 0..2 {
+            faults.fail(FileOperation::SyncFolder, "t-0", io::ErrorKind::StorageFull);
+        }
         assert!(log.delete_old_segments(NOW_MS).unwrap_err().is_disk_full());
         assert_eq!(faults.count(FileOperation::Rename, ""), 0);
         assert_eq!(faults.count(FileOperation::SyncData, SEGMENT), usize::from(!is_journaled));
@@ -124,7 +127,7 @@ fn retention_deletes_a_segment_only_when_the_next_one_would_survive_a_power_cut(
 }
 
 #[test]
-fn retention_syncs_nothing_in_a_log_that_is_on_disk() {
+fn retention_syncs_only_the_start_mark_in_a_log_that_is_on_disk() {
     let (_dir, faults, broker) = start();
     roll(&broker);
     broker.manager.checkpoint();
@@ -134,7 +137,7 @@ fn retention_syncs_nothing_in_a_log_that_is_on_disk() {
     faults.calls.lock().clear();
     assert_eq!(log.delete_old_segments(NOW_MS).unwrap(), 1);
     let count = |operation| faults.count(operation, "");
-    assert_eq!((count(FileOperation::SyncData), count(FileOperation::SyncFolder)), (0, 0));
+    assert_eq!((count(FileOperation::SyncData), count(FileOperation::SyncFolder)), (0, 1));
 }
 
 #[test]

@@ -130,15 +130,11 @@ fn run(seed: u64) {
                 let was_clean = clean % 2 == 0;
                 let options = OpenOptions {
                     was_clean,
-                    recovery_point,
                     known_end: recovery_point,
-                    is_journal_damaged: false,
                     is_same_boot: random.bool(),
-                    recovery_point_is_lost: false,
                     log_start_offset: model.start,
                     high_watermark: log.high_watermark(),
-                    now_ms: NOW_MS,
-                    syncing: Syncing::Each,
+                    ..crashed(recovery_point)
                 };
                 if was_clean {
                     recovery_point = log.close().unwrap();

@@ -283,13 +283,13 @@ fn temporary_files_of_a_crash_are_resolved() {
         std::fs::write(fixture.path(name), b"x").unwrap();
     }
     std::fs::write(fixture.path("00000000000000000777.index"), b"x").unwrap();
-    // Compaction had joined the first two segments and kept only the fifth batch.
+    // Kafka's compaction had joined the first two segments and kept only the fifth batch.
     let second = std::fs::read(fixture.path("00000000000000000006.log")).unwrap();
     let batch_bytes = second.len() / 3;
     let fifth = &second[batch_bytes..2 * batch_bytes];
     std::fs::write(fixture.path("00000000000000000000.log.swap"), fifth).unwrap();
     std::fs::remove_file(fixture.path("00000000000000000000.index")).unwrap();
-    let options = OpenOptions { recovery_point_is_lost: true, ..crashed(0) };
+    let options = OpenOptions { recovery_point_is_lost: true, may_be_kafkas: true, ..crashed(0) };
     let log = fixture.try_open(options).unwrap();
     let expected: Vec<_> = [8, 9].into_iter().chain(12..40).collect();
     assert_eq!(offsets_of(&log), expected);

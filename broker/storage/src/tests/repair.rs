@@ -16,13 +16,13 @@ use crate::scrub::{ScrubPosition, scrub_before};
 const SECOND: &str = "00000000000000000006.log";
 const ACTIVE: &str = "00000000000000000036.log";
 
-struct Replica {
-    log: Log,
+pub(super) struct Replica {
+    pub log: Log,
     fixture: Fixture,
 }
 
 impl Replica {
-    fn filled() -> Self {
+    pub(super) fn filled() -> Self {
         let fixture = fixture();
         filled(&fixture);
         Self { log: fixture.open(), fixture }
@@ -35,7 +35,7 @@ impl Replica {
         Self { log, fixture }
     }
 
-    fn flip(&self, name: &str, position: usize, bits: u8) {
+    pub(super) fn flip(&self, name: &str, position: usize, bits: u8) {
         let path = self.fixture.path(name);
         let byte = std::fs::read(&path).unwrap()[position] ^ bits;
         let file = std::fs::File::options().write(true).open(path).unwrap();
@@ -50,7 +50,7 @@ impl Replica {
     }
 
     /// As after a crash of the process, in a partition with other replicas.
-    fn restarted(self) -> Self {
+    pub(super) fn restarted(self) -> Self {
         let Self { log, fixture } = self;
         log.dir().unlock();
         drop(log);
@@ -60,7 +60,7 @@ impl Replica {
     }
 
     /// Returns the number of damaged ranges and rebuilt indexes.
-    fn scrub(&self) -> usize {
+    pub(super) fn scrub(&self) -> usize {
         let (mut offset, mut found) = (i64::MAX, 0);
         while let Some(checked) = scrub_before(&self.log, offset, &|_| true).unwrap() {
             found += checked.damaged_ranges + usize::from(checked.has_new_indexes);
@@ -75,11 +75,11 @@ impl Replica {
     }
 
     /// Twice, since a repaired segment is checked again.
-    fn repair_from(&self, other: &Self) -> usize {
+    pub(super) fn repair_from(&self, other: &Self) -> usize {
         self.repair_once(other) + self.repair_once(other)
     }
 
-    fn repair_once(&self, other: &Self) -> usize {
+    pub(super) fn repair_once(&self, other: &Self) -> usize {
         let source = |wanted: &WantedBatches| {
             copy_for_repair(&other.log, wanted).map_err(|refusal| Obstacle {
                 lost_until: if let CopyRefusal::Damaged { end_offset } = refusal {

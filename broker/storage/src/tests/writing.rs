@@ -383,5 +383,5 @@ fn deleted_records_stay_deleted() {
     drop(log);
     let text =
         std::fs::read_to_string(fixture.folder.path().join("log-start-offset-checkpoint")).unwrap();
-    assert_eq!(text.trim_end(), "0\n1\nt 0 3");
+    assert_eq!(text.trim_end(), "0\n1\nt 0 \t\t\t3");
 }

@@ -50,6 +50,7 @@ impl Pass<'_> {
         }
         writer.replace_segments(&ReplacedSegments {
             sources,
+            second_base_offset: None,
             truncations: self.truncations,
             now_ms: self.now_ms,
             due_ms: self.now_ms.saturating_add(self.log.config().file_delete_delay_ms),

@@ -2,11 +2,14 @@
 //! of them, and how large they were.
 //!
 //! The first line is the version, 0. Each log has a line `topic partition start high_watermark
-//! recovery_point end bytes is_whole`.
+//! recovery_point end bytes is_whole`. The first of them ends with a checksum of the file without
+//! that word, which earlier versions neither write nor read.
 
 use std::fmt::Write as _;
 
 use ottla_common::types::TopicPartition;
+
+use crate::formats::checkpoints::checksum_of;
 
 pub(super) const MANIFEST_FILE: &str = "manifest";
 
@@ -34,12 +37,23 @@ pub(super) fn encode(logs: &[TrashedLog]) -> String {
              {bytes} {is_whole}"
         );
     }
+    let word = format!(" {}", checksum_of(text.as_bytes()));
+    if let Some((position, _)) = text.match_indices('\n').nth(1) {
+        text.insert_str(position, &word);
+    }
     text
+}
+
+fn has_wrong_checksum(text: &str) -> bool {
+    let stored = text.lines().nth(1).and_then(|line| line.split(' ').nth(8));
+    stored.is_some_and(|stored| {
+        stored != checksum_of(text.replacen(&format!(" {stored}\n"), "\n", 1).as_bytes())
+    })
 }
 
 /// `None` if the file is damaged.
 pub(super) fn decode(content: &[u8]) -> Option<Vec<TrashedLog>> {
-    let mut lines = std::str::from_utf8(content).ok()?.lines();
+    let mut lines = std::str::from_utf8(content).ok().filter(|it| !has_wrong_checksum(it))?.lines();
     lines.next().filter(|version| *version == "0")?;
     let log = |line: &str| {
         let mut words = line.split(' ');
@@ -54,4 +68,22 @@ pub(super) fn decode(content: &[u8]) -> Option<Vec<TrashedLog>> {
         })
     };
     lines.map(log).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_damaged_manifest_is_not_believed_and_one_without_a_checksum_is() {
+        let earlier = "0\nt 0 1 2 3 4 5 true\nt 1 6 7 8 9 10 false\n";
+        let logs = decode(earlier.as_bytes()).unwrap();
+        let intact = encode(&logs).into_bytes();
+        assert_eq!(decode(&intact).unwrap(), logs);
+        for bit in 0..8 * intact.len() {
+            let mut flipped = intact.clone();
+            flipped[bit / 8] ^= 1 << (bit % 8);
+            assert!(decode(&flipped).is_none_or(|found| found == logs), "bit {bit}");
+        }
+    }
 }

@@ -4,18 +4,22 @@
 
 use std::error::Error;
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use tracing::error;
 
 use super::LogDamage;
+use crate::disk::discard::Reason;
 use crate::error::StorageError;
 use crate::formats::checkpoints::{
     DAMAGED_OFFSETS_FILE, MISSING_OFFSETS_FILE, OffsetRange, write_ranges,
 };
 use crate::log::placeholders::placeholder;
 use crate::log::writer::{LogWriter, follower_batches};
+use crate::offsets::LogOffsets;
+use crate::segment::Segment;
 
 #[derive(Debug)]
 pub(super) struct Losses {
@@ -82,9 +86,73 @@ impl LogDamage<'_> {
     /// If the disk fails; the directory is offline then.
     pub fn refetch_missing(&self) -> Result<(), StorageError> {
         self.give_up_unawaited()?;
-        let mut writer = self.log.writer()?;
-        writer.refetch_missing(&self.missing_offsets(), &self.log.config())?;
+        let (mut writer, missing) = (self.log.writer()?, self.missing_offsets());
+        missing.first().inspect(|first| self.report_refetch(first.first));
+        writer.refetch_missing(&missing, &self.log.config())?;
         self.clear_missing();
+        Ok(())
+    }
+
+    /// [`LogDamage::refetch_missing`] for records that the log has, and that may be wrong.
+    pub fn refetch_from(&self, offset: i64) -> Result<(), StorageError> {
+        self.report_refetch(offset);
+        if offset > self.log.local_start_offset() {
+            self.log.truncate_to(offset)
+        } else {
+            self.log.truncate_fully_and_start_at(offset)
+        }
+    }
+
+    fn report_refetch(&self, offset: i64) {
+        let LogOffsets { start, high_watermark, .. } = self.log.offsets();
+        let (log, first) = (self.log.topic_partition(), offset.max(start));
+        if let Ok(count @ 1..) = u64::try_from(high_watermark - first) {
+            error!(
+                %log, first, last = high_watermark - 1,
+                "committed records go to the trash, and are fetched from the leader again"
+            );
+            self.log.dir().trash().note_refetched(count);
+        }
+    }
+
+    /// For a log without other replicas, before it is served: starts it behind the records that it
+    /// has lost at its start. Consumers are then told, and a bucket may have the records.
+    pub fn skip_lost_start(&self, now_ms: i64) -> Result<(), StorageError> {
+        self.give_up_unawaited()?;
+        let mut writer = self.log.writer()?;
+        let (segments, missing) = (self.log.segments.load_full(), self.missing_offsets());
+        let is_lost = |segment: &&Arc<Segment>| {
+            let (first, next) = (segment.base_offset(), segment.end_offset());
+            missing.iter().any(|lost| lost.first <= first && next <= lost.next)
+        };
+        let lost = segments.iter().take(segments.len() - 1).take_while(is_lost);
+        let reasons = lost.map(|segment| Reason::Repair { valid_until: segment.base_offset() });
+        let reasons: Vec<Reason> = reasons.collect();
+        if reasons.is_empty() {
+            return Ok(());
+        }
+        writer.delete_oldest(reasons, &self.log.config(), now_ms).map(drop)
+    }
+
+    /// Awaits a missing range whose leader epochs have become known.
+    pub fn await_gap(&self, gap: OffsetRange) -> Result<(), StorageError> {
+        let mut writer = self.log.writer()?;
+        self.await_parts(&mut writer, &[gap])
+    }
+
+    /// Each part has a placeholder, or is about to get one.
+    pub(crate) fn await_parts(
+        &self,
+        writer: &mut LogWriter,
+        parts: &[OffsetRange],
+    ) -> Result<(), StorageError> {
+        self.change_losses(writer, |ranges| {
+            ranges.missing.retain(|range| !parts.contains(range));
+            ranges.repairable.extend(parts);
+            ranges.repairable.sort_by_key(|range| (range.first, range.next));
+            ranges.repairable.dedup();
+        })?;
+        self.await_with(writer);
         Ok(())
     }
 
@@ -184,13 +252,7 @@ impl LogDamage<'_> {
         // Earlier damage or a full disk have to fail the truncation before anything is noted.
         self.log.dir().reserve().admit(false)?;
         writer.producers().state_at(kept.first, &self.log.segments.load_full())?;
-        self.change_losses(writer, |ranges| {
-            ranges.missing.retain(|range| !parts.contains(range));
-            ranges.repairable.extend(&parts);
-            ranges.repairable.sort_by_key(|range| (range.first, range.next));
-            ranges.repairable.dedup();
-        })?;
-        self.await_with(writer);
+        self.await_parts(writer, &parts)?;
         writer.truncate_to(kept.next, &config)?;
         let mut fill = || -> Result<(), Box<dyn Error + Send + Sync>> {
             for part in &parts {

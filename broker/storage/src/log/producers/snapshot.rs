@@ -100,31 +100,37 @@ pub(crate) fn decode(mut bytes: &[u8]) -> Result<Producers, String> {
     Ok(producers)
 }
 
-/// Writes a snapshot without syncing it. The CRC detects one that was cut short.
+/// Writes a snapshot without syncing it. Returns its CRC, which detects one that was cut short.
 pub(crate) fn write(
     file_system: &FileSystem,
     folder: &Path,
     offset: i64,
     producers: &Producers,
-) -> Result<(), StorageError> {
-    let path = snapshot_file(folder, offset);
+) -> Result<u32, StorageError> {
+    let (path, bytes) = (snapshot_file(folder, offset), encode(producers));
     let write = || {
         let file = file_system.open(&path)?;
         file.set_length(0)?;
-        file.write_all_at(&encode(producers), 0)
+        file.write_all_at(&bytes, 0)
     };
-    write().map_err(StorageError::io("write", &path))
+    write().map_err(StorageError::io("write", &path))?;
+    Ok(crc_of(&bytes))
 }
 
-/// Reads a snapshot. Returns `Ok(Err(what))` if it is damaged.
+fn crc_of(file: &[u8]) -> u32 {
+    file.get(2..CRC_COVERS_FROM).map_or(0, |mut bytes| bytes.get_u32())
+}
+
+/// Reads a snapshot and its CRC. Returns `Ok(Err(what))` if it is damaged.
 pub(crate) fn read(
     file_system: &FileSystem,
     folder: &Path,
     offset: i64,
-) -> Result<Result<Producers, String>, StorageError> {
+) -> Result<Result<(Producers, u32), String>, StorageError> {
     let path = snapshot_file(folder, offset);
     let content = file_system.read(&path).map_err(StorageError::io("read", &path))?;
-    Ok(content.map_or_else(|| Err("it is gone".to_owned()), |content| decode(&content)))
+    let content = content.ok_or_else(|| "it is gone".to_owned());
+    Ok(content.and_then(|content| Ok((decode(&content)?, crc_of(&content)))))
 }
 
 #[cfg(test)]
@@ -154,7 +160,7 @@ mod tests {
         let path = folder.path().join("00000000000000000015.snapshot");
         let good = std::fs::read(&path).unwrap();
         assert_eq!(good.len(), 2 + 4 + 4 + 3 * 46);
-        assert_eq!(read(&files, folder.path(), 15).unwrap(), Ok(producers));
+        assert_eq!(read(&files, folder.path(), 15).unwrap().unwrap().0, producers);
         for position in 0..good.len() {
             let mut bad = good.clone();
             bad[position] ^= 4;

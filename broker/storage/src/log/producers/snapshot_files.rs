@@ -3,7 +3,7 @@
 //!
 //! Writing a snapshot does not fsync it. `LogSync` does that later, for the offsets in `unsynced`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -28,7 +28,8 @@ struct ProducerSnapshot {
 pub struct SnapshotFiles {
     file_system: FileSystem,
     folder: PathBuf,
-    offsets: BTreeSet<i64>,
+    /// With the CRC that each must have, if that is known.
+    offsets: BTreeMap<i64, Option<u32>>,
     /// The offsets of snapshots that were written and may still need an fsync.
     unsynced: BTreeSet<i64>,
 }
@@ -36,16 +37,40 @@ pub struct SnapshotFiles {
 impl SnapshotFiles {
     /// `offsets` are those of the files in the folder.
     pub fn new(file_system: FileSystem, folder: PathBuf, offsets: BTreeSet<i64>) -> Self {
+        let offsets = offsets.into_iter().map(|offset| (offset, None)).collect();
         Self { file_system, folder, offsets, unsynced: BTreeSet::new() }
     }
 
+    /// A snapshot with another CRC is damaged: it is the file of another offset or another log.
+    pub(crate) fn expect(&mut self, checksums: impl Iterator<Item = (i64, u32)>) {
+        for (offset, crc) in checksums {
+            self.offsets.entry(offset).and_modify(|known| *known = Some(crc));
+        }
+    }
+
+    pub(crate) fn checksums(&self) -> BTreeMap<i64, u32> {
+        self.offsets.iter().filter_map(|(offset, crc)| Some((*offset, (*crc)?))).collect()
+    }
+
+    /// Returns `Ok(Err(what))` if the snapshot is damaged or missing.
+    pub(crate) fn read(&mut self, offset: i64) -> Result<Result<Producers, String>, StorageError> {
+        let read = snapshot::read(&self.file_system, &self.folder, offset)?;
+        Ok(read.and_then(|(producers, crc)| {
+            let expected = self.offsets.get_mut(&offset).map(|known| *known.get_or_insert(crc));
+            if expected.is_some_and(|expected| expected != crc) {
+                return Err("it is not the file that was written".to_owned());
+            }
+            Ok(producers)
+        }))
+    }
+
     pub fn contains(&self, offset: i64) -> bool {
-        self.offsets.contains(&offset)
+        self.offsets.contains_key(&offset)
     }
 
     pub fn write(&mut self, offset: i64, producers: &Producers) -> Result<(), StorageError> {
-        snapshot::write(&self.file_system, &self.folder, offset, producers)?;
-        self.offsets.insert(offset);
+        let crc = snapshot::write(&self.file_system, &self.folder, offset, producers)?;
+        self.offsets.insert(offset, Some(crc));
         self.unsynced.insert(offset);
         Ok(())
     }
@@ -53,8 +78,8 @@ impl SnapshotFiles {
     /// The newest snapshot at `offset` or before it; no producers at offset 0 if there is none.
     /// Removes damaged ones.
     fn newest_until(&mut self, offset: i64) -> Result<ProducerSnapshot, StorageError> {
-        while let Some(&offset) = self.offsets.range(..=offset).next_back() {
-            match snapshot::read(&self.file_system, &self.folder, offset)? {
+        while let Some((&offset, _)) = self.offsets.range(..=offset).next_back() {
+            match self.read(offset)? {
                 Ok(producers) => return Ok(ProducerSnapshot { offset, producers }),
                 Err(what) => {
                     let file = snapshot_file(&self.folder, offset);
@@ -111,13 +136,13 @@ impl SnapshotFiles {
         is_unwanted: impl Fn(i64) -> bool,
     ) -> Result<(), StorageError> {
         let unwanted: Vec<i64> =
-            self.offsets.iter().copied().filter(|&offset| is_unwanted(offset)).collect();
+            self.offsets.keys().copied().filter(|&offset| is_unwanted(offset)).collect();
         unwanted.into_iter().try_for_each(|offset| self.remove(offset))
     }
 
     /// Renames the snapshot of a segment that is being deleted. Returns the file to remove later.
     pub(crate) fn rename_deleted(&mut self, offset: i64) -> Result<Option<PathBuf>, StorageError> {
-        if !self.offsets.remove(&offset) {
+        if self.offsets.remove(&offset).is_none() {
             return Ok(None);
         }
         self.unsynced.remove(&offset);

@@ -291,8 +291,9 @@ impl ProducerState {
         }
         let Some(first) = segment.tail_from(offsets.start)? else { return Ok(()) };
         let (position, end) = (first.positions.start, end.min(first.positions.end));
-        let mut scan = BatchScan::new(segment.file(), position, end, SEQUENTIAL_PIECE_BYTES);
-        while let Some(batch) = scan.next_batch().map_err(invalid)? {
+        let scan = BatchScan::new(segment.file(), position, end, SEQUENTIAL_PIECE_BYTES);
+        let mut scan = scan.in_order(segment.extent().offsets);
+        while let Some(batch) = scan.next_verified().map_err(invalid)? {
             self.append_scanned(segment, &batch).inspect_err(|_| segment.suspect())?;
         }
         Ok(())

@@ -13,6 +13,7 @@
 //! [`temporary_files`](super::super::temporary_files) is that part of recovery. Readers that have
 //! an old segment open may use its files for another `file.delete.delay.ms`.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use super::LogWriter;
@@ -25,6 +26,8 @@ use crate::segment::{CLEANED_SUFFIX, SEGMENT_SUFFIXES, SWAP_SUFFIX, Segment, seg
 pub(crate) struct ReplacedSegments<'a> {
     /// Next to one another in the log.
     pub sources: &'a [Arc<Segment>],
+    /// Where another `.cleaned` segment begins, which takes the place of their end.
+    pub second_base_offset: Option<i64>,
     /// [`LogOffsets::truncations`](crate::offsets::LogOffsets::truncations) when they were
     /// read.
     pub truncations: u64,
@@ -50,20 +53,52 @@ impl LogWriter {
         }
         let (folder, base_offset) = (self.folder.clone(), first.base_offset());
         let (file_system, path) = (folder.file_system(), folder.path());
-        let swapped = self.rename_all(base_offset, replaced).and_then(|()| {
+        let mut swap = || {
+            // First the second one: recovery cuts the placeholder that overlaps it.
+            let place =
+                |base_offset| self.place_cleaned(base_offset..last.end_offset(), replaced.now_ms);
+            let second = replaced.second_base_offset.map(place).transpose()?;
+            self.rename_all(base_offset, replaced)?;
             let opened = Segment::open(file_system, path, base_offset, replaced.now_ms);
             let segment = opened.map_err(StorageError::io("open", path))?;
-            segment.adopt(last.end_offset()).map_err(segment.error("open"))?;
-            Ok(Arc::new(segment))
-        });
+            let end_offset = replaced.second_base_offset.unwrap_or_else(|| last.end_offset());
+            segment.adopt(end_offset).map_err(segment.error("open"))?;
+            Ok([Arc::new(segment)].into_iter().chain(second).collect())
+        };
         // If only a part was done, recovery does the rest.
-        let segment = swapped.inspect_err(|error| folder.dir().fail(error))?;
-        self.segments.replace(replaced.sources, segment);
+        let segments = swap().inspect_err(|error| folder.dir().fail(error))?;
+        self.segments.replace(replaced.sources, segments);
         // The writer's lock keeps the log from being deleted or moved, which would rename the
         // folder.
         let synced = file_system.sync_folder(path).map_err(StorageError::io("flush", path));
         synced.map_err(|error| folder.failed(error))?;
         Ok(true)
+    }
+
+    /// Gives a complete `.cleaned` segment that replaces no other its names, and opens it.
+    pub(super) fn place_cleaned(
+        &self,
+        offsets: Range<i64>,
+        now_ms: i64,
+    ) -> Result<Arc<Segment>, StorageError> {
+        let (file_system, path, base) =
+            (self.folder.file_system(), self.folder.path(), offsets.start);
+        let place = || {
+            // The batches first: indexes without them would pass for a segment that was lost.
+            for suffix in SEGMENT_SUFFIXES {
+                let from = segment_file(path, base, &format!("{suffix}{CLEANED_SUFFIX}"));
+                if suffix == ".log" || file_system.exists(&from) {
+                    file_system.rename(&from, &segment_file(path, base, suffix))?;
+                }
+                if suffix == ".log" {
+                    file_system.sync_folder(path)?;
+                }
+            }
+            file_system.sync_folder(path)?;
+            let segment = Segment::open(file_system, path, base, now_ms)?;
+            segment.adopt(offsets.end).map(|()| Arc::new(segment))
+        };
+        place().map_err(StorageError::io("add a segment to", path))
     }
 
     fn rename_all(

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use ottla_retention::choice::{self, Cause, LogBounds, RetentionLimits, Span};
+use parking_lot::MutexGuard;
 
 use super::LogWriter;
 use crate::disk::discard::{Discard, Reason};
@@ -39,7 +40,7 @@ impl LogWriter {
     }
 
     /// Deletes a segment for each reason.
-    pub(super) fn delete_oldest(
+    pub(crate) fn delete_oldest(
         &mut self,
         mut reasons: Vec<Reason>,
         config: &LogConfig,
@@ -59,6 +60,7 @@ impl LogWriter {
         let start = self.segments.list().load().get(count).map(|segment| segment.base_offset());
         let Some(start) = start.filter(|_| count > 0) else { return Ok(0) };
         self.secure_start(count).map_err(|error| self.folder.failed(error))?;
+        self.mark_start(start)?;
         // The log start offset moves first, so that no reader looks for records that are gone.
         self.advance_start(start);
         let due_ms = now_ms.saturating_add(config.file_delete_delay_ms);
@@ -69,6 +71,35 @@ impl LogWriter {
             deleted.map_err(|error| folder.failed(error))?;
         }
         Ok(count)
+    }
+
+    /// Records on disk that the segments before `offset` go on purpose. If even the reserve leaves
+    /// no room for that, the deletion has to come first, and the next retention marks it.
+    pub(super) fn mark_start(&self, offset: i64) -> Result<(), StorageError> {
+        let write = || self.start_mark.write(offset).map_err(|error| self.folder.failed(error));
+        match write().or_else(|error| if error.is_disk_full() { write() } else { Err(error) }) {
+            Err(error) if error.is_disk_full() => Ok(()),
+            written => written,
+        }
+    }
+
+    /// Marks the start that the log has without its `count` oldest segments. Appends continue
+    /// during the sync, so that the deletion which follows does not hold them up.
+    pub(crate) fn mark_start_ahead(
+        writer: &mut MutexGuard<'_, Self>,
+        count: usize,
+    ) -> Result<(), StorageError> {
+        let kept = writer.segments.list().load().get(count).map(|segment| segment.base_offset());
+        let (mark, folder) = (writer.start_mark.clone(), writer.folder.clone());
+        // The deletion tries again, and reports a failure.
+        if kept.is_some_and(|start| mark.offset() < start && mark.set(start).is_ok()) {
+            let synced = MutexGuard::unlocked(writer, || mark.sync());
+            folder.check_usable()?;
+            synced.or_else(
+                |error| if error.is_shortage() { Ok(()) } else { Err(folder.failed(error)) },
+            )?;
+        }
+        Ok(())
     }
 
     /// A power cut may undo the deletion of the `count` oldest segments, or keep nothing but it.
@@ -88,7 +119,7 @@ impl LogWriter {
         Ok(())
     }
 
-    pub(super) fn deletable(&self, limits: RetentionLimits, now_ms: i64) -> Vec<(Span, Cause)> {
+    pub(crate) fn deletable(&self, limits: RetentionLimits, now_ms: i64) -> Vec<(Span, Cause)> {
         deletable(&self.segments.list().load(), &self.offsets.get(), limits, now_ms)
     }
 

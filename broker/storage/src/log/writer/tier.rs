@@ -1,7 +1,6 @@
 //! The changes of a log's segments for tiered storage; see [`crate::log::tier`].
 
 use std::ops::Range;
-use std::sync::Arc;
 
 use ottla_retention::choice::RetentionLimits;
 
@@ -11,7 +10,6 @@ use crate::error::StorageError;
 use crate::formats::leader_epochs::LeaderEpochs;
 use crate::log::producers::{Producers, snapshot};
 use crate::log_config::LogConfig;
-use crate::segment::{CLEANED_SUFFIX, SEGMENT_SUFFIXES, Segment, segment_file};
 
 impl LogWriter {
     pub(crate) fn start_within(&self, limits: RetentionLimits, now_ms: i64) -> i64 {
@@ -63,24 +61,15 @@ impl LogWriter {
         let (file_system, path) = (folder.file_system(), folder.path());
         self.producers.snapshots().write(base, producers)?;
         let place = || {
-            file_system.open(&snapshot::snapshot_file(path, base))?.sync_data()?;
-            // The batches first: indexes without them would pass for a segment that was lost.
-            for suffix in SEGMENT_SUFFIXES {
-                let from = segment_file(path, base, &format!("{suffix}{CLEANED_SUFFIX}"));
-                if suffix == ".log" || file_system.exists(&from) {
-                    file_system.rename(&from, &segment_file(path, base, suffix))?;
-                }
-                if suffix == ".log" {
-                    file_system.sync_folder(path)?;
-                }
-            }
-            file_system.sync_folder(path)?;
-            let segment = Segment::open(file_system, path, base, now_ms)?;
-            segment.adopt(offsets.end).map(|()| segment)
+            let snapshot = snapshot::snapshot_file(path, base);
+            let synced = file_system.open(&snapshot).and_then(|file| file.sync_data());
+            synced.map_err(StorageError::io("flush", &snapshot))?;
+            let segment = self.place_cleaned(base..offsets.end, now_ms)?;
+            self.start_mark.write(base).map(|()| segment)
         };
-        let segment = place().map_err(StorageError::io("add a segment to", path));
         // Only recovery can sort out what a failure has left.
-        self.segments.prepend(Arc::new(segment.inspect_err(|error| folder.dir().fail(error))?));
+        let segment = place().inspect_err(|error| folder.dir().fail(error))?;
+        self.segments.prepend(segment);
         let later = self.epochs.epochs();
         let all = earlier_epochs.entries().iter().chain(later.entries()).copied();
         self.epochs.replace(LeaderEpochs::from_entries(all));

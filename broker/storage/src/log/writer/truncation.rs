@@ -137,6 +137,7 @@ impl LogWriter {
         self.segments
             .delete_all(&mut folder.discard(Reason::StartOver { offset }))
             .and_then(|()| self.producers.remove_snapshots())
+            .and_then(|()| self.mark_start(offset))
             .and_then(|()| self.segments.restart_at(offset))
             .inspect_err(|error| dir.fail(error))?;
         self.producers.clear();
