@@ -299,6 +299,19 @@ impl Figures {
                 ("repaired_ranges", "Damaged parts of logs that were repaired", {
                     metrics.repaired_ranges.get()
                 }),
+                (
+                    "refetched_records",
+                    "Committed records dropped after an accident, to be fetched again",
+                    {
+                        parts
+                            .replicas
+                            .logs()
+                            .dirs()
+                            .iter()
+                            .map(|dir| dir.trash().refetched_records())
+                            .sum()
+                    },
+                ),
                 ("isr_shrinks", "Replicas that local leaders removed from their ISRs", {
                     metrics.isr_shrinks.get()
                 }),

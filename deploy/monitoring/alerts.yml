@@ -36,6 +36,12 @@ groups:
           severity: critical
         annotations:
           summary: "A replica that was not in sync became a leader: records may be lost"
+      - alert: OttlaReplicaRefetched
+        expr: increase(ottla_broker_refetched_records_total[1h]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "Broker {{ $labels.instance }} has moved committed records to its trash, and fetches them again"
       - alert: OttlaCoordinatorsWithoutLeader
         expr: max(ottla_coordinator_knows_leader) == 0
         for: 1m

@@ -194,6 +194,18 @@ def unclean_election(cluster):
     cluster.brokers[leader].start()
 
 
+def shortened_log(cluster):
+    cluster.retry("topics", "create", "shortened", "-p", "1", "-r", "3")
+    # The second record tells the followers that the first is committed.
+    for text in "first\n", "second\n":
+        cluster.client("produce", "shortened", text=text)
+    cluster.brokers[3].terminate()
+    for path in glob.glob(f"{cluster.disks['broker', 3].mount_point}/**/shortened-0/*.log", recursive=True):
+        os.truncate(path, 0)
+    cluster.brokers[3].start()
+    yield {"OttlaReplicaRefetched"}
+
+
 def no_majority(cluster):
     for node in 1, 2:
         cluster.members[node].kill()
@@ -319,8 +331,8 @@ def lost_bucket(cluster):
     os.rename(f"{cluster.bucket}-away", cluster.bucket)
 
 
-FAULTS = [stalled_group, dead_broker, unclean_election, no_majority, dead_coordinator, stalled_coordinator, slow_disk,
-          hung_disk, full_disk, filling_disk, few_files, expiring_certificate, throttled_mirror, recreated_source_topic,
+FAULTS = [stalled_group, dead_broker, unclean_election, shortened_log, no_majority, dead_coordinator, stalled_coordinator,
+          slow_disk, hung_disk, full_disk, filling_disk, few_files, expiring_certificate, throttled_mirror, recreated_source_topic,
           dead_source, lost_bucket, overtaken_group, misspelled_group, too_many_series, hung_file_system]
 
 

@@ -60,7 +60,8 @@ pub(crate) async fn give_up_lost(
     let is_acked_from_memory = |topic: &str| {
         parts.dynamic.topic(&image, topic).acks_all_durability == AcksAllDurability::PageCache
     };
-    let leave = async || resignation.leave_lost(kept, &image, is_acked_from_memory).await;
+    let peers = parts.peers.for_purpose(Purpose::Repairs);
+    let leave = async || resignation.leave_lost(kept, &image, &peers, is_acked_from_memory).await;
     let at_start = coordinator.until_answered(leave).await?;
     let inputs = AuditInputs {
         client: client.clone(),

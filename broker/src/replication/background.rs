@@ -14,6 +14,7 @@
 pub(crate) mod clocks;
 pub(crate) mod directories;
 pub(crate) mod disk_watch;
+pub(crate) mod epochs_request;
 pub(crate) mod housekeeping;
 pub(crate) mod impairment_watch;
 pub(crate) mod isr_changes;

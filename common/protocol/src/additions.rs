@@ -31,6 +31,7 @@ pub const MOVES_TAG: u32 = 10_008;
 pub const LAG_TAG: u32 = 10_009;
 pub const HOLDS_TAG: u32 = 10_011;
 pub const RELIEF_TAG: u32 = 10_012;
+pub const EPOCHS_TAG: u32 = 10_013;
 pub const HISTORY_TAG: u32 = 10_020;
 pub const ROLES_TAG: u32 = 10_048;
 pub const REGISTRY_LOG_TAG: u32 = 10_081;
@@ -110,6 +111,8 @@ pub enum OwnRequest {
     Ping,
     /// `CopyRequest` and `CopyReply`: batches for the repair of a replica.
     Copy,
+    /// `EpochsRequest` and `EpochsReply`: the leader epochs of a replica.
+    Epochs,
     /// `ScrubRequest` and `ScrubReport`. Needs Describe on the cluster, or Alter to start a scrub.
     Scrub,
     /// `MoveRequest` and `MoveReply`. Needs Describe on the cluster, and more for a change.
@@ -145,13 +148,14 @@ enum Sender {
 
 /// The request, its carrier, its tag and its sender. If a carrier has several of these tags, the
 /// first row counts.
-const OWN_REQUESTS: [(OwnRequest, ApiKey, u32, Sender); 17] = [
+const OWN_REQUESTS: [(OwnRequest, ApiKey, u32, Sender); 18] = [
     (OwnRequest::Mirror, ApiKey::DescribeCluster, MIRROR_TAG, Sender::Anyone),
     (OwnRequest::MirrorPeer, ApiKey::DescribeCluster, MIRROR_PEER_TAG, Sender::Broker),
     (OwnRequest::RegistryLog, ApiKey::DescribeCluster, REGISTRY_LOG_TAG, Sender::Broker),
     (OwnRequest::CatchUp, ApiKey::DescribeCluster, CATCH_UP_TAG, Sender::Broker),
     (OwnRequest::Ping, ApiKey::DescribeCluster, PING_TAG, Sender::Broker),
     (OwnRequest::Copy, ApiKey::DescribeCluster, COPY_TAG, Sender::Broker),
+    (OwnRequest::Epochs, ApiKey::DescribeCluster, EPOCHS_TAG, Sender::Broker),
     (OwnRequest::Scrub, ApiKey::DescribeCluster, SCRUB_TAG, Sender::Anyone),
     (OwnRequest::Moves, ApiKey::DescribeCluster, MOVES_TAG, Sender::Anyone),
     (OwnRequest::Lag, ApiKey::DescribeCluster, LAG_TAG, Sender::Broker),

@@ -3,6 +3,7 @@
 //! An image is a broker's immutable view of the cluster's metadata, built from the coordinator's
 //! tree of znodes.
 
+mod one_witness;
 mod returning;
 mod wrong_znodes;
 

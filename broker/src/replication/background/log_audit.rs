@@ -258,7 +258,7 @@ impl LogAudit {
                 .map_or(0, |before| before.end_offset),
             history: at_start.map_or(LogHistory::Running, |found| found.history),
             lost_from: log.damage().missing_offsets().first().map(|range| range.first),
-            is_epoch_unconfirmed: false,
+            is_epoch_unconfirmed: log.damage().unconfirmed_epoch().is_some(),
         })
     }
 }

@@ -37,19 +37,27 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_secs(8);
 const CONCURRENT_REPAIRS_MAX: usize = 4;
 
 /// Before the logs are served: those with other replicas wait for the batches that the start has
-/// found damaged. For the others these count as lost.
+/// found damaged or missing. For the others these count as lost.
 pub(crate) async fn await_copies(
     logs: &LogManager,
     client: &Client,
 ) -> Result<(), CoordinationClientError> {
-    for log in logs.logs().into_iter().filter(|log| log.damage().has_repairable_loss()) {
+    for log in logs.logs().into_iter().filter(|log| !log.damage().missing_offsets().is_empty()) {
         let name = log.topic_partition();
         let found = client.get(&TopicAssignment::path(&name.topic)).await?;
         let topic = found.and_then(|(data, _)| TopicAssignment::decode(&data).ok());
         let topic = topic.filter(|topic| Some(topic.topic_id) == log.topic_id());
         let number = usize::try_from(name.partition).unwrap_or(usize::MAX);
-        if topic.and_then(|topic| Some(topic.partitions.get(number)?.replicas.len())) > Some(1) {
-            log.damage().await_repair();
+        match topic.and_then(|topic| Some(topic.partitions.get(number)?.replicas.len())) {
+            Some(2..) => log.damage().await_repair(),
+            Some(_) => {
+                let name = name.clone();
+                let skip = move || log.damage().skip_lost_start(wall_time_ms());
+                if let Some(Err(error)) = panics::propagate(tasks::spawn_blocking(skip).await) {
+                    warn!(partition = %name, %error, "cannot start the log behind its lost records");
+                }
+            }
+            None => {}
         }
     }
     Ok(())

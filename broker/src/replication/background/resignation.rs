@@ -15,6 +15,8 @@
 //! The ELR lists the eligible leader replicas (KIP-966): outside the ISR, but with all committed
 //! records. Leaving an ISR here means leaving the ELR too.
 
+mod refetching;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -25,15 +27,17 @@ use ottla_common::cluster_tree::{
 };
 use ottla_common::coordination::client::{Client, CoordinationClientError};
 use ottla_common::coordination::protocol::{CoordinationError, Op};
-use ottla_common::panics;
 use ottla_common::types::{BrokerId, TopicId, TopicPartition, Uuid, ZXID_STEP, Zxid};
 use ottla_metadata::image::MetadataImage;
 use ottla_storage::dir::log_dirs::LogDir;
+use ottla_storage::formats::leader_epochs::EpochEntry;
 use ottla_storage::log::Log;
 use ottla_storage::log_manager::LogManager;
 use tracing::{error, warn};
 
+use self::refetching::await_gaps;
 use super::directories::{DirectoryVersion, put};
+use crate::peers::Peers;
 use crate::replication::rules::ownership::{Ownership, ownership};
 
 /// The maximum number of concurrent writes of partition states.
@@ -41,8 +45,11 @@ const WRITES_UNDER_WAY_MAX: usize = 64;
 
 /// The logs that existed when the directories were opened, before any new one was created.
 pub(crate) struct KeptLogs {
+    manager: Arc<LogManager>,
     /// The generations of all directories found, including those whose disk fails.
     directories: BTreeMap<Uuid, i64>,
+    /// Those of them whose generation is unknown, because its file is damaged.
+    undated: BTreeSet<Uuid>,
     logs: BTreeMap<TopicPartition, KeptLog>,
     /// Logs that exist but cannot be read now.
     unreadable: BTreeSet<TopicPartition>,
@@ -59,11 +66,10 @@ struct KeptLog {
     was_clean: bool,
     /// Some of its records are missing.
     is_incomplete: bool,
-    /// That is certain, and not only suspected of its end.
-    has_gaps: bool,
     /// All of its records are missing.
     has_lost_all: bool,
     leader_epoch: Option<i32>,
+    unconfirmed_epoch: Option<EpochEntry>,
 }
 
 /// A replica as the start found it.
@@ -97,7 +103,7 @@ enum Found {
 }
 
 impl KeptLogs {
-    pub(crate) fn of(logs: &LogManager) -> Self {
+    pub(crate) fn of(logs: &Arc<LogManager>) -> Self {
         let opened = logs.logs();
         let (online, offline): (Vec<_>, Vec<_>) =
             opened.iter().partition(|log| log.dir().offline_reason().is_none());
@@ -107,14 +113,20 @@ impl KeptLogs {
             topic_id: log.topic_id(),
             was_clean: log.dir().was_clean(),
             is_incomplete: !log.damage().missing_offsets().is_empty(),
-            has_gaps: log.damage().missing_offsets().iter().any(|range| range.first < range.next),
             has_lost_all: log.damage().has_lost_all(),
             leader_epoch: log.latest_leader_epoch(),
+            unconfirmed_epoch: log.damage().unconfirmed_epoch(),
         };
         let is_safe = |dir: &Arc<LogDir>| dir.was_clean() || dir.generation().is_same_boot();
         let dirs = logs.dirs();
         Self {
+            manager: logs.clone(),
             directories: dirs.iter().map(|dir| (dir.id(), dir.generation().number())).collect(),
+            undated: dirs
+                .iter()
+                .filter(|dir| dir.generation().was_lost())
+                .map(|dir| dir.id())
+                .collect(),
             logs: online.iter().map(|log| (log.topic_partition().clone(), kept(log))).collect(),
             unreadable: failed.chain(logs.damaged().into_keys()).collect(),
             lacks_directory: logs.lacks_directory(),
@@ -134,16 +146,20 @@ impl KeptLogs {
         }
     }
 
+    fn generations(&self) -> impl Iterator<Item = (&Uuid, &i64)> {
+        self.directories.iter().filter(|(id, _)| !self.undated.contains(*id))
+    }
+
     /// The directories whose generation is lower than the recorded one.
     fn outdated(&self, known: &BrokerDirectories) -> BTreeSet<Uuid> {
         let generation = |id| known.generations.get(id).copied().unwrap_or(0);
-        let outdated = self.directories.iter().filter(|(id, held)| **held < generation(id));
+        let outdated = self.generations().filter(|(id, held)| **held < generation(id));
         outdated.map(|(id, _)| *id).collect()
     }
 
     /// The least that has happened to any log since this broker wrote the record `known`.
     fn history(&self, known: &BrokerDirectories, is_restored: bool) -> LogHistory {
-        let listed = self.directories.iter().filter(|(id, _)| known.directories.contains(*id));
+        let listed = self.generations().filter(|(id, _)| known.directories.contains(*id));
         let leads = listed.filter_map(|(id, held)| held.checked_sub(*known.generations.get(id)?));
         match leads.max() {
             _ if is_restored => LogHistory::AheadOfTree,
@@ -252,6 +268,7 @@ impl Resignation {
         &self,
         kept: &KeptLogs,
         image: &MetadataImage,
+        peers: &Peers,
         is_acked_from_memory: impl Fn(&str) -> bool,
     ) -> Result<BTreeMap<TopicPartition, LogAtStart>, CoordinationClientError> {
         let found = self.client.get(&BrokerDirectories::path(self.broker_id)).await?;
@@ -275,6 +292,12 @@ impl Resignation {
         if !outdated.is_empty() {
             self.leave_outdated(&promised, |name| kept.is_in(name, &outdated), loss).await?;
         }
+        // They may be old copies, but one damaged file must not leave a partition without a leader.
+        self.leave(
+            those(&|promise| kept.is_in(&promise.partition, &kept.undated)),
+            LastMember::GivesWay,
+        )
+        .await?;
         if image.remote.owner.is_some() {
             let may_lack_end = |name: &TopicPartition| {
                 let missing = kept.logs.get(name).map(|kept| kept.log.damage().missing_offsets());
@@ -317,9 +340,16 @@ impl Resignation {
         }
         let incomplete = those(&|promise| promise.found == Found::Incomplete);
         self.leave(incomplete, LastMember::GivesWay).await?;
+        let disbelieved = self.refetch_false_epochs(kept, image, is_tree_old).await?;
+        await_gaps(kept, image, peers).await;
         self.refetch_missing(kept, image).await?;
-        self.refetch_compacted(kept, &outdated, image).await?;
-        Ok(kept.describe(image, self.broker_id, history))
+        self.refetch_outdated(kept, &outdated, image).await?;
+        let mut found = kept.describe(image, self.broker_id, history);
+        for log in disbelieved {
+            let at_start = found.entry(log.topic_partition().clone());
+            at_start.and_modify(|found| found.leader_epoch = log.latest_leader_epoch());
+        }
+        Ok(found)
     }
 
     /// Suspends deletions in the whole cluster, unless brokers that kept running have written back
@@ -413,75 +443,6 @@ impl Resignation {
         };
         let marking = partitions.into_iter().map(|name| Ok(mark(name)));
         stream::iter(marking).try_buffer_unordered(WRITES_UNDER_WAY_MAX).try_collect().await
-    }
-
-    /// Truncates logs with missing records, if another replica has them, so that they are fetched
-    /// again.
-    async fn refetch_missing(
-        &self,
-        kept: &KeptLogs,
-        image: &MetadataImage,
-    ) -> Result<(), CoordinationClientError> {
-        for (name, kept) in kept.logs.iter().filter(|(_, kept)| kept.is_incomplete) {
-            let log = kept.log.clone();
-            let owner = image.topic(&name.topic).map(|topic| topic.id);
-            if owner.is_none() || log.topic_id() != owner || log.is_closed() {
-                continue;
-            }
-            let state = self.client.get(&PartitionState::path(&name.topic, name.partition)).await?;
-            let state = state.and_then(|(data, _)| PartitionState::decode(&data).ok());
-            let members = state.map(|state| [state.isr, state.elr].concat()).unwrap_or_default();
-            let is_only_copy = members.is_empty() && !kept.has_lost_all;
-            if is_only_copy || members.contains(&self.broker_id) {
-                for range in
-                    log.damage().missing_offsets().iter().filter(|range| range.first < range.next)
-                {
-                    error!(
-                        partition = %name, first = range.first, last = range.next - 1,
-                        "records are missing and no other replica in sync has them: everything \
-                         else is served. To get them back, stop this broker and put a whole copy \
-                         of the partition's directory in its place"
-                    );
-                }
-                continue;
-            }
-            let refetch = tokio::task::spawn_blocking(move || log.damage().refetch_missing()).await;
-            if let Some(Err(error)) = panics::propagate(refetch) {
-                error!(partition = %name, %error, "the log lacks records and could not be cut");
-            }
-        }
-        Ok(())
-    }
-
-    /// Empties compacted logs that are outdated or damaged, if other replicas have the records.
-    /// Those may have dropped the tombstones of keys that are still in what is left here.
-    async fn refetch_compacted(
-        &self,
-        kept: &KeptLogs,
-        outdated: &BTreeSet<Uuid>,
-        image: &MetadataImage,
-    ) -> Result<(), CoordinationClientError> {
-        for (name, found) in
-            kept.logs.iter().filter(|(name, found)| found.has_gaps || kept.is_in(name, outdated))
-        {
-            let log = found.log.clone();
-            let owner = ownership(image, self.broker_id, name, found.topic_id);
-            if owner != Ownership::Assigned || log.is_closed() || !log.config().cleanup_compact {
-                continue;
-            }
-            let state = self.client.get(&PartitionState::path(&name.topic, name.partition)).await?;
-            let state = state.and_then(|(data, _)| PartitionState::decode(&data).ok());
-            let members = state.map(|state| [state.isr, state.elr].concat()).unwrap_or_default();
-            if members.is_empty() || members.contains(&self.broker_id) {
-                continue;
-            }
-            warn!(partition = %name, "this copy may hold deleted keys: fetching all of it again");
-            let empty = move || log.truncate_fully_and_start_at(log.offsets().start);
-            if let Some(Err(error)) = panics::propagate(tokio::task::spawn_blocking(empty).await) {
-                error!(partition = %name, %error, "cannot empty an outdated log");
-            }
-        }
-        Ok(())
     }
 
     /// The partitions with this broker in their ISR or ELR, and the condition of their logs.

@@ -416,7 +416,7 @@ fn cut(log: &Log, refetched: Refetch) -> Result<(), StorageError> {
         Refetch::FromFirstLoss => log.damage().refetch_missing(),
         Refetch::Everything => {
             log.damage().refetch_missing()?;
-            log.truncate_fully_and_start_at(log.offsets().start)
+            log.damage().refetch_from(log.offsets().start)
         }
     }
 }

@@ -48,6 +48,26 @@ impl WantedRecords {
     }
 }
 
+/// The leader epochs within a gap of a log, taken from another log that ends at `other_end`. `None`
+/// unless that has the record behind the gap too, and the epochs of all records in it.
+pub fn epochs_in_gap(
+    gap: &Range<i64>,
+    own: &[EpochEntry],
+    other: &[EpochEntry],
+    other_end: i64,
+) -> Option<Vec<EpochEntry>> {
+    let entry_at = |epochs: &[EpochEntry], offset| {
+        epochs.iter().rfind(|entry| entry.start_offset <= offset).copied()
+    };
+    let (first, behind) = (entry_at(other, gap.start)?, entry_at(other, gap.end)?);
+    let is_same_history =
+        other_end > gap.end && entry_at(own, gap.end)?.leader_epoch == behind.leader_epoch;
+    let before = entry_at(own, gap.start - 1).map_or(-1, |entry| entry.leader_epoch);
+    let later = other.iter().filter(|it| (gap.start + 1..=gap.end).contains(&it.start_offset));
+    let all = [EpochEntry { start_offset: gap.start, ..first }].into_iter().chain(later.copied());
+    (is_same_history && before <= first.leader_epoch).then(|| all.collect())
+}
+
 /// Why a replica supplies nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -96,6 +116,17 @@ mod tests {
         assert_eq!(wanted.shared_with(5, &deposed), None);
         assert_eq!(wanted.shared_with(20, &[entry(1, 0), entry(2, 8)]), Some(5..8));
         assert_eq!(WantedRecords::of(10..15, &own).shared_with(20, &deposed), None);
+    }
+
+    #[test]
+    fn the_epochs_of_a_gap_come_from_a_log_that_has_the_record_behind_it() {
+        let entry = |leader_epoch, start_offset| EpochEntry { leader_epoch, start_offset };
+        let (own, other) = ([entry(1, 0), entry(4, 20)], [entry(1, 0), entry(2, 12), entry(4, 17)]);
+        let found = |other: &[EpochEntry], end| epochs_in_gap(&(10..20), &own, other, end);
+        assert_eq!(found(&other, 21).unwrap(), [entry(1, 10), entry(2, 12), entry(4, 17)]);
+        assert_eq!(found(&other, 20), None, "it ends before that record");
+        assert_eq!(found(&other[..2], 30), None, "it has another record there");
+        assert_eq!(found(&other[1..], 30), None, "it starts in the gap");
     }
 
     #[test]
