@@ -20,7 +20,7 @@ use super::{HeldTopic, ReplicaManager};
 use crate::replication::partition::mirroring::Intake;
 use crate::replication::partition::{Lease, Partition, PartitionParts, Shared};
 use crate::replication::rules::ownership::{Ownership, is_abandoned_copy, ownership};
-use crate::replication::rules::refetch::{Refetch, ReplicaLosses, refetch};
+use crate::replication::rules::refetch::{Refetch, ReplicaLosses, must_leave_elr, refetch};
 use crate::replication::rules::settings::{PartitionSettings, log_config};
 use crate::replication::unified_log::stalls::is_stall;
 
@@ -314,7 +314,13 @@ impl ImageApplier {
             let name = partition.topic_partition();
             error!(partition = %name, %error, "cannot cut a damaged log to fetch it again");
         }
-        let taken = partition.take_role(placed, broker_epoch, intake);
+        let taken = if must_leave_elr(&replica, placed) {
+            self.replicas.failed.add(std::slice::from_ref(partition.topic_partition()));
+            let leaderless = PartitionImage { leader: None, ..placed.clone() };
+            partition.take_role(&leaderless, broker_epoch, intake)
+        } else {
+            partition.take_role(placed, broker_epoch, intake)
+        };
         if let Err(error) = &taken {
             if is_stall(error) {
                 self.deferred.insert(partition.topic_partition().topic.clone());

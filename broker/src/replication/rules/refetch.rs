@@ -2,7 +2,8 @@
 //! the image applier and the simulator both call it.
 //!
 //! A start cuts such a log if another replica is known to be whole (see `resignation`). Otherwise
-//! the log stays as it is until an election has compared it with the others.
+//! the log stays as it is until an election has compared it with the others. A member of the ISR or
+//! the ELR is never cut: it would look whole, and could be elected without committed records.
 
 use ottla_common::types::BrokerId;
 use ottla_metadata::image::PartitionImage;
@@ -33,15 +34,19 @@ pub enum Refetch {
     Everything,
 }
 
+/// Whether the replica has lost an election and is still in the ELR, because the controller did not
+/// get its report. It leaves the ELR, and the state that shows this has its log cut. Until then it
+/// follows no leader, which would take it into the ISR with its losses.
+pub fn must_leave_elr(replica: &ReplicaLosses<'_>, state: &PartitionImage) -> bool {
+    has_lost_election(replica, state) && state.elr.contains(&replica.broker_id)
+}
+
 pub fn refetch(replica: &ReplicaLosses<'_>, state: &PartitionImage) -> Refetch {
     let ReplicaLosses { broker_id, leader_epoch, missing, log_end_offset, .. } = *replica;
-    // The first state after a start is no election's result: the start has seen it.
-    if missing.is_empty() || leader_epoch < 0 {
+    if !is_undecided(replica) || must_leave_elr(replica, state) {
         return Refetch::Nothing;
     }
-    let has_lost_election =
-        !replica.has_leader && state.leader.is_some() && !state.isr.contains(&broker_id);
-    if has_lost_election {
+    if has_lost_election(replica, state) {
         let has_gaps = missing.iter().any(|range| range.first < range.next);
         let must_be_emptied = has_gaps && replica.is_compacted;
         return if must_be_emptied { Refetch::Everything } else { Refetch::FromFirstLoss };
@@ -53,6 +58,19 @@ pub fn refetch(replica: &ReplicaLosses<'_>, state: &PartitionImage) -> Refetch {
     } else {
         Refetch::Nothing
     }
+}
+
+/// Whether the replica has losses about which a state may decide. The first state after a start is
+/// no election's result: the start has seen it.
+fn is_undecided(replica: &ReplicaLosses<'_>) -> bool {
+    !replica.missing.is_empty() && replica.leader_epoch >= 0
+}
+
+fn has_lost_election(replica: &ReplicaLosses<'_>, state: &PartitionImage) -> bool {
+    is_undecided(replica)
+        && !replica.has_leader
+        && state.leader.is_some()
+        && !state.isr.contains(&replica.broker_id)
 }
 
 #[cfg(test)]
@@ -110,6 +128,32 @@ mod tests {
             ("its epoch continues", waiting(&[DOUBT_AT_END]), &state(Some(1), 4, &[1]), Nothing),
         ];
         for (case, replica, state, expected) in cases {
+            assert_eq!(refetch(&replica, state), expected, "{case}");
+            assert!(!must_leave_elr(&replica, state), "{case}");
+        }
+    }
+
+    #[test]
+    fn an_eligible_replica_leaves_the_elr_before_its_log_is_cut() {
+        let with_elr = |id, state| PartitionImage { elr: vec![BrokerId(id)], ..state };
+        let eligible = with_elr(1, state(Some(2), 5, &[2]));
+        let leaderless = with_elr(1, state(None, 5, &[2]));
+        let left = with_elr(3, state(Some(2), 5, &[2]));
+        let with_leader = ReplicaLosses { has_leader: true, ..waiting(&[GAP]) };
+        let compacted = ReplicaLosses { is_compacted: true, ..waiting(&[GAP]) };
+        let not_following = ReplicaLosses { leader_epoch: 5, ..waiting(&[GAP]) };
+        let cases = [
+            ("it loses", waiting(&[GAP]), &eligible, true, Nothing),
+            ("it loses, compacted", compacted, &eligible, true, Nothing),
+            ("it loses with a suspicion", waiting(&[DOUBT_AT_END]), &eligible, true, Nothing),
+            ("it has not left yet", not_following, &eligible, true, Nothing),
+            ("it has left", not_following, &left, false, FromFirstLoss),
+            ("a whole log loses", waiting(&[]), &eligible, false, Nothing),
+            ("there is no leader yet", waiting(&[GAP]), &leaderless, false, Nothing),
+            ("it had a leader", with_leader, &eligible, false, Nothing),
+        ];
+        for (case, replica, state, leaves, expected) in cases {
+            assert_eq!(must_leave_elr(&replica, state), leaves, "{case}");
             assert_eq!(refetch(&replica, state), expected, "{case}");
         }
     }
