@@ -133,8 +133,13 @@ impl IsrKeeper {
     async fn leave_failed(&self) {
         let resignation = Resignation { client: self.client.clone(), broker_id: self.broker_id };
         let mut failed = self.replicas.failed().take();
-        // Some may have been opened since.
-        failed.retain(|name| self.replicas.partition(&name.topic, name.partition).is_err());
+        // Some may have been opened since. An open one leaves only for `refetch::must_leave_elr`.
+        failed.retain(|name| {
+            self.replicas.partition(&name.topic, name.partition).ok().is_none_or(|replica| {
+                let has_leader = replica.follows().is_some() || replica.is_leader();
+                !has_leader && !replica.log().local().damage().missing_offsets().is_empty()
+            })
+        });
         loop {
             match resignation.leave(failed.iter().cloned(), LastMember::Stays).await {
                 // These wait for an eligible replica; the next round tries them again.
