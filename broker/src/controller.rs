@@ -20,7 +20,7 @@ pub mod internal_topics;
 pub mod leaders;
 pub(crate) mod producer_ids;
 pub mod reassignment;
-pub(crate) mod recoveries;
+pub mod recoveries;
 pub(crate) mod repair;
 mod returning_brokers;
 pub(crate) mod writes;

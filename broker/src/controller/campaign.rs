@@ -234,7 +234,7 @@ impl Campaign {
             elections.extend(back);
         }
         let mut completions = scan.completions(&elections);
-        let elections = controller.recoveries.review(image, elections, scan.rules);
+        let elections = controller.recoveries.review(image, elections, scan.rules, Instant::now());
         for topic in InternalTopic::ALL {
             let wanted = usize::try_from(topic.replication_factor(&self.config)).unwrap_or(1);
             completions.extend(missing_replicas(image, topic.name(), wanted));

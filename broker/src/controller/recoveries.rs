@@ -19,14 +19,14 @@ use super::election::{ElectionKind, ElectionRules};
 use super::leaders::{Election, PartitionName};
 
 #[derive(Debug)]
-pub(super) struct Recoveries {
+pub struct Recoveries {
     session_timeout: Duration,
     /// The elections that wait for a limited time, and since when.
     waiting: BTreeMap<PartitionName, Instant>,
 }
 
 impl Recoveries {
-    pub(super) fn new(session_timeout: Duration) -> Self {
+    pub fn new(session_timeout: Duration) -> Self {
         Self { session_timeout, waiting: BTreeMap::new() }
     }
 
@@ -36,11 +36,12 @@ impl Recoveries {
     }
 
     /// Takes the elections of one round, and returns those to write instead.
-    pub(super) fn review(
+    pub fn review(
         &mut self,
         image: &MetadataImage,
         elections: Vec<Election>,
         rules: impl Fn(&str) -> ElectionRules,
+        now: Instant,
     ) -> Vec<Election> {
         let earlier = std::mem::take(&mut self.waiting);
         // Computing a topic's configs is costly.
@@ -72,8 +73,8 @@ impl Recoveries {
                 // Who allows unclean elections prefers any leader to a long wait.
                 let sessions = if rules.unclean_allowed { 1 } else { comparison.sessions? };
                 let name = (election.topic.clone(), election.partition);
-                let since = earlier.get(&name).copied().unwrap_or_else(Instant::now);
-                if since.elapsed() < self.session_timeout * sessions {
+                let since = earlier.get(&name).copied().unwrap_or(now);
+                if now - since < self.session_timeout * sessions {
                     self.waiting.insert(name, since);
                     return None;
                 }
