@@ -115,13 +115,21 @@ pub enum ReplicationBug {
     WidenedCut,
     /// A range of which others have only a part is given up as a whole.
     GiveUpWholeRange,
-    /// A replica cuts its log to fetch missing records, although it is in sync.
+    /// A replica cuts its log to fetch missing records, although it is in sync or eligible.
     CutAsMember,
+    /// A log whose first records are gone starts behind them, as after retention.
+    LostPrefixIsRetention,
+    /// A range that is gone from the middle of a log counts as compacted.
+    LostRangeIsCompaction,
+    /// A start drops everything behind a range that is gone.
+    LogEndsAtGap,
+    /// The leader epoch of one batch proves that the tree is older than the log.
+    LoneEpochIsBelieved,
 }
 
 impl ReplicationBug {
     /// Each with its label.
-    const ALL: [(&str, Self); 33] = [
+    const ALL: [(&str, Self); 37] = [
         ("S1", Self::IgnoreMinIsr),
         ("S2", Self::TruncateToHighWatermark),
         ("S3", Self::TruncateOnce),
@@ -155,7 +163,21 @@ impl ReplicationBug {
         ("own", Self::WidenedCut),
         ("own", Self::GiveUpWholeRange),
         ("own", Self::CutAsMember),
+        ("own", Self::LostPrefixIsRetention),
+        ("own", Self::LostRangeIsCompaction),
+        ("own", Self::LogEndsAtGap),
+        ("own", Self::LoneEpochIsBelieved),
     ];
+
+    fn needs_accidents(self) -> bool {
+        matches!(
+            self,
+            Self::LostPrefixIsRetention
+                | Self::LostRangeIsCompaction
+                | Self::LogEndsAtGap
+                | Self::LoneEpochIsBelieved
+        )
+    }
 
     fn needs_damage(self) -> bool {
         matches!(

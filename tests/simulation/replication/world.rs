@@ -8,12 +8,13 @@
 //! lose unflushed records, the messages, which may be late or lost, the tree with its versions and
 //! registrations, and what [`Partition`](ottla_broker::replication::partition) does around the
 //! product's code. [`fetching`] and [`serving`] run the rules of the pipeline, and [`repairs`]
-//! those for the repair of [`damage`], which also runs the rule for cutting a log that lacks
-//! records.
+//! those for the repair of [`damage`]. [`witnesses`] and [`reports`] run those that keep the
+//! [`accidents`] of one replica from the others.
 //!
 //! An image is a broker's copy of the tree, which may lag. A broker's lease is the time until which
 //! its session is certainly alive. A broker epoch is the zxid of the broker's registration.
 
+mod accidents;
 mod brokers;
 mod coordinator;
 mod damage;
@@ -27,14 +28,18 @@ mod links;
 mod mirror;
 mod proof;
 mod repairs;
+mod reports;
 mod serving;
 mod slowness;
+mod witnesses;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use ottla_broker::controller::election::ElectionRules;
 use ottla_broker::controller::leaders::PartitionScan;
+use ottla_broker::controller::recoveries::Recoveries;
 use ottla_broker::replication::rules::conditions::LinkJudges;
 use ottla_broker::replication::rules::divergence::{LogEnd, cut_offset, divergence, is_prefix};
 use ottla_broker::replication::rules::leadership::succession::{
@@ -45,13 +50,17 @@ use ottla_broker::replication::rules::leadership::{
 };
 use ottla_broker::replication::rules::role::{CurrentRole, NextRole, next_role};
 use ottla_broker::replication::rules::settings::{Durability, PartitionSettings};
-use ottla_common::cluster_tree::{DiskReport, ImpairmentReport, PartitionState};
+use ottla_common::cluster_tree::{
+    DiskReport, ImpairmentReport, LogHistory, LogReport, PartitionState, ReportedLog,
+};
 use ottla_common::types::{BrokerEpoch, BrokerId, Uuid, Zxid};
 use ottla_metadata::image::{BrokerImage, MetadataImage, PartitionImage, TopicImage};
 use ottla_storage::formats::checkpoints::OffsetRange;
 use ottla_storage::formats::leader_epochs::{EpochEnd, LeaderEpochs};
+use tokio::time::Instant;
 
 use crate::{ReplicationBug, Simulation};
+use accidents::Accidents;
 use damage::{Damage, DamageRates};
 use disks::Disk;
 use faults::FaultRates;
@@ -112,8 +121,13 @@ impl Batches {
 
 #[derive(Clone, Debug, Default)]
 struct Log {
+    /// From offset 0 on, so that the invariants can tell which records are gone.
     records: Vec<Record>,
+    /// The records before it are gone.
+    start: usize,
     epochs: LeaderEpochs,
+    /// The start of the broker has found the last record alone in its leader epoch.
+    is_epoch_unconfirmed: bool,
     /// The number of records that survive a power cut.
     flushed: usize,
     high_watermark: usize,
@@ -123,7 +137,7 @@ struct Log {
     cuts: u64,
     /// By offset.
     damage: BTreeMap<usize, Damage>,
-    /// The ranges that this replica has given up itself, in order.
+    /// The ranges that this replica has lost or given up itself, in order.
     missing: Vec<OffsetRange>,
     /// The leader epochs up to here are in their own file.
     recovery_point: usize,
@@ -155,11 +169,14 @@ impl Log {
     fn append(&mut self, record: Record) {
         self.epochs.assign(record.epoch, self.end());
         self.records.push(record);
+        self.is_epoch_unconfirmed = false;
     }
 
     fn truncate(&mut self, offset: i64) {
         let offset = usize::try_from(offset.max(0)).unwrap_or(0).min(self.records.len());
+        self.is_epoch_unconfirmed &= offset == self.records.len();
         self.records.truncate(offset);
+        self.start = self.start.min(offset);
         self.epochs.truncate_from_end(len(&self.records));
         self.flushed = self.flushed.min(offset);
         self.high_watermark = self.high_watermark.min(offset);
@@ -240,7 +257,11 @@ struct Broker {
     proposing: bool,
     /// As the controller: its epoch and the zxid of its election.
     controls: Option<(i32, i64)>,
+    recoveries: Recoveries,
     has_lost_disk: bool,
+    /// Kept only in runs with accidents.
+    history: LogHistory,
+    is_leaving_elr: bool,
     /// No new image arrives before this time. Keeps images in order, and lets a fault delay them.
     images_until: u64,
     /// The tree's zxid when this process started. A registration up to it is an earlier process's.
@@ -326,6 +347,11 @@ enum Event {
         from: BrokerId,
         report: ImpairmentReport,
     },
+    ReportLog {
+        from: BrokerId,
+        broker_epoch: BrokerEpoch,
+        log: Option<ReportedLog>,
+    },
     Repair {
         to: usize,
         event: RepairEvent,
@@ -357,6 +383,7 @@ struct Tree {
     processes: BTreeMap<BrokerId, u64>,
     disks: BTreeMap<BrokerId, Arc<DiskReport>>,
     impairments: BTreeMap<BrokerId, Arc<ImpairmentReport>>,
+    logs: BTreeMap<BrokerId, Arc<LogReport>>,
     controller: Option<BrokerId>,
     controller_epoch: i32,
     /// Without a majority the coordinator answers and writes nothing, and no session expires.
@@ -367,6 +394,8 @@ struct Tree {
 pub(crate) struct ReplicationWorld {
     rng: fastrand::Rng,
     now: u64,
+    /// Time 0, for the product's code. Only differences from it matter.
+    origin: Instant,
     sequence: u64,
     /// By time in milliseconds, then by `sequence`: the order in which they were scheduled.
     events: BTreeMap<(u64, u64), Event>,
@@ -392,6 +421,7 @@ pub(crate) struct ReplicationWorld {
     rates: FaultRates,
     /// `None` if nothing rots in this run.
     damage_rates: Option<DamageRates>,
+    accidents: Option<Accidents>,
     /// Links, from sender to receiver, that deliver nothing. -1 is the coordinator.
     cut: BTreeSet<(i32, i32)>,
     next_value: u64,
@@ -443,7 +473,10 @@ impl Simulation for ReplicationWorld {
             flushing: false,
             proposing: false,
             controls: None,
+            recoveries: Recoveries::new(Duration::from_millis(SESSION)),
             has_lost_disk: false,
+            history: LogHistory::Running,
+            is_leaving_elr: false,
             images_until: 0,
             born_at: None,
             copier: Copier::default(),
@@ -459,6 +492,7 @@ impl Simulation for ReplicationWorld {
             processes: BTreeMap::new(),
             disks: BTreeMap::new(),
             impairments: BTreeMap::new(),
+            logs: BTreeMap::new(),
             controller: None,
             controller_epoch: 0,
             has_majority: true,
@@ -466,6 +500,7 @@ impl Simulation for ReplicationWorld {
         let faults_until = rng.u64(3_000..8_000);
         let mut world = Self {
             now: 0,
+            origin: Instant::now(),
             sequence: 0,
             events: BTreeMap::new(),
             brokers: brokers.collect(),
@@ -482,6 +517,7 @@ impl Simulation for ReplicationWorld {
             link_timeout,
             rates: FaultRates::draw(&mut rng),
             damage_rates: DamageRates::draw(seed, bug),
+            accidents: Accidents::draw(seed, bug),
             cut: BTreeSet::new(),
             next_value: 0,
             acknowledged: BTreeMap::new(),
@@ -506,6 +542,9 @@ impl Simulation for ReplicationWorld {
         self.run_until(self.faults_until + 3_000)?;
         if self.brokers.iter().any(|broker| broker.log.is_damaged()) {
             self.give_up_lost()?;
+        }
+        if self.accidents.is_some() && !self.settle_accidents()? {
+            return Ok(());
         }
         self.check_end()?;
         if self.mirror.is_some() {
@@ -608,6 +647,7 @@ impl ReplicationWorld {
             | Event::Elect { .. }
             | Event::ReportDisk { .. }
             | Event::ReportImpairments { .. }
+            | Event::ReportLog { .. }
             | Event::Start(_)
             | Event::Fault
             | Event::Mirror(_)
@@ -656,6 +696,9 @@ impl ReplicationWorld {
             }
             Event::ReportDisk { from, report } => self.write_disk_report(from, report),
             Event::ReportImpairments { from, report } => self.write_impairments(from, &report),
+            Event::ReportLog { from, broker_epoch, log } => {
+                self.write_log_report(from, broker_epoch, log);
+            }
             Event::Repair { to, event } => self.handle_repair(to, event),
             Event::Start(at) => self.start(at),
             Event::Fault => self.inject_fault(),

@@ -25,12 +25,14 @@ impl ReplicationWorld {
             self.end_registration(id);
         }
         let broker = &mut self.brokers[at];
-        if broker.has_lost_disk && self.tree.registrations.contains_key(&broker.id) {
+        let may_resign = broker.has_lost_disk || self.accidents.is_some();
+        if may_resign && self.tree.registrations.contains_key(&broker.id) {
             // The broker waits until its old session has ended before it leaves its ISRs.
             self.after(TICK, Event::Start(at));
             self.expire();
             return;
         }
+        self.flip_epoch(at);
         self.recover_damage(at);
         let broker = &mut self.brokers[at];
         broker.runs = true;
@@ -47,6 +49,7 @@ impl ReplicationWorld {
         broker.sessions.clear();
         broker.proofs.clear();
         broker.controls = None;
+        broker.is_leaving_elr = false;
         broker.repair = None;
         broker.copier = Copier::default();
         // A broker sees the tree before it registers.
@@ -56,12 +59,14 @@ impl ReplicationWorld {
             self.resign(id);
         }
         self.trace(|| format!("{id} starts"));
+        if self.accidents.is_some() {
+            self.audit_log(at);
+        }
         self.after(1, Event::Tick { at, process });
     }
 
-    /// Removes a broker with an empty disk from the ISR and the ELR (eligible leader replicas)
-    /// before it registers. Also ends the leadership of this broker, or of one whose session has
-    /// ended.
+    /// Removes a broker that lacks records from the ISR and the ELR (eligible leader replicas).
+    /// Also ends the leadership of this broker, or of one whose session has ended.
     pub(super) fn resign(&mut self, id: BrokerId) {
         let mut state = self.tree.state.clone();
         state.isr.retain(|member| *member != id);
@@ -102,6 +107,17 @@ impl ReplicationWorld {
         self.flush(at);
         self.watch_disk(at)?;
         self.rot_and_scrub(at);
+        if self.damage_rates.is_some() || self.accidents.is_some() {
+            if self.rng.u8(..) < 10 {
+                let log = &mut self.brokers[at].log;
+                log.recovery_point = log.flushed;
+            }
+            self.continue_repair(at);
+        }
+        self.leave_elr(at);
+        if self.accidents.is_some() {
+            self.report_log(at);
+        }
         self.watch_links(at);
         if self.rng.u8(..) < 20 {
             let log = &mut self.brokers[at].log;
@@ -117,12 +133,18 @@ impl ReplicationWorld {
         at: usize,
         image: Arc<MetadataImage>,
     ) -> Result<(), BrokenInvariant> {
-        let partition = image.topics.values().next().and_then(|topic| topic.partition(0).cloned());
+        let mut partition = image.topic("t").and_then(|topic| topic.partition(0).cloned());
+        if self.accidents.is_some() {
+            // A state that is older than the log is ignored: the start has raised its epoch.
+            partition.take_if(|state| state.leader_epoch < self.brokers[at].log.last_epoch());
+        }
         let is_stalled = self.brokers[at].disk.is_stalled();
-        if let Some(state) = partition.as_ref().filter(|_| !is_stalled) {
+        if let Some(state) = partition.as_mut().filter(|_| !is_stalled) {
             // A follower tells its old leader if the leader epoch has changed.
             self.leave(at, state);
-            self.refetch_missing(at, state);
+            if self.refetch_missing(at, state) {
+                state.leader = None;
+            }
         }
         let truncates = self.has_bug(ReplicationBug::TruncateToHighWatermark);
         let mirror_bug = self.mirror_bug();

@@ -175,6 +175,7 @@ impl ReplicationWorld {
                 self.tree.controller = Some(id);
                 self.tree.controller_epoch += 1;
                 self.changed();
+                self.brokers[at].recoveries = Recoveries::new(Duration::from_millis(SESSION));
                 self.brokers[at].controls = Some((self.tree.controller_epoch, self.tree.zxid));
             }
             return;
@@ -208,6 +209,8 @@ impl ReplicationWorld {
         if elections.is_empty() && self.now < self.faults_until && self.rng.u8(..) < 40 {
             elections = scan.preferred();
         }
+        let now = self.origin + Duration::from_millis(self.now);
+        let elections = self.brokers[at].recoveries.review(&image, elections, rules, now);
         let Some(election) = elections.into_iter().next() else { return };
         let broker_epoch =
             |leader: BrokerId| Some((leader, image.brokers.get(&leader)?.broker_epoch));
@@ -240,7 +243,8 @@ impl ReplicationWorld {
         if is_fresh && is_in_office && version == self.tree.version {
             self.check_election(&state);
             let (leader, number) = (state.leader, state.leader_epoch);
-            self.trace(|| format!("{leader:?} is elected for epoch {number}"));
+            let members = [state.isr.clone(), state.elr.clone()];
+            self.trace(|| format!("{leader:?} is elected for epoch {number}: {members:?}"));
             self.write_state(state);
         }
     }
@@ -347,7 +351,7 @@ impl ReplicationWorld {
             ..PartitionImage::default()
         };
         self.show_mirror(&mut image);
-        self.show_eligible_logs(&mut image);
+        self.show_logs(&mut image);
         let name: Arc<str> = "t".into();
         let topic = TopicImage {
             name: name.clone(),

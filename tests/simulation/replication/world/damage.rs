@@ -1,15 +1,12 @@
 //! Records rot, and a scrub, a follower or a start finds them. A damaged record keeps its value, so
 //! that the invariants can tell which one it was; no simulated broker reads that value.
 //!
-//! Records are missing only where a replica has given them up. A lost end, a lost start of a leader
-//! epoch and compaction are not simulated. Nor is what a start does with missing records: in the
-//! product the replica leaves the ISR and cuts its log if another one is known to be whole, and
-//! here it keeps both until an election.
+//! Here records are missing only where a replica has given them up, and a start does nothing about
+//! them: the replica keeps its log and its membership until an election. Runs with
+//! [`accidents`](super::accidents) do what the product does. A lost end and compaction are not
+//! simulated.
 
-use std::borrow::Cow;
 use std::ops::Range;
-
-use ottla_broker::replication::rules::refetch::{Refetch, ReplicaLosses, refetch};
 
 use super::*;
 
@@ -28,7 +25,7 @@ pub(super) enum Damage {
     Placeholder {
         first: usize,
     },
-    /// A placeholder that was given up. Readers pass over it, and followers copy it.
+    /// Given up, or gone with its leader epochs. Readers pass over it, and followers copy it.
     Missing,
 }
 
@@ -101,7 +98,7 @@ impl Log {
 }
 
 impl ReplicationWorld {
-    /// One tick of a broker's disk, scrub and repairs.
+    /// One tick of a broker's disk and scrub.
     pub(super) fn rot_and_scrub(&mut self, at: usize) {
         let Some(rates) = self.damage_rates else { return };
         let has_faults = self.now < self.faults_until;
@@ -113,10 +110,6 @@ impl ReplicationWorld {
         if !has_faults || self.rng.u8(..) < rates.scrubs {
             log.verify(0..usize::MAX);
         }
-        if self.rng.u8(..) < 10 {
-            log.recovery_point = log.flushed;
-        }
-        self.continue_repair(at);
     }
 
     /// Prefers the log's end, where histories differ, and offsets that are damaged elsewhere.
@@ -163,41 +156,6 @@ impl ReplicationWorld {
             unstored.for_each(|at| log.records[at].epoch = log.records[at - 1].epoch);
             log.mark(range.clone(), Damage::Placeholder { first: range.start });
             self.trace(|| format!("{id} has a placeholder for {range:?}"));
-        }
-    }
-
-    /// Cuts a log that lacks records, if the product's rule says so for this state.
-    pub(super) fn refetch_missing(&mut self, at: usize, state: &PartitionImage) {
-        let Broker { id, ref log, ref role, .. } = self.brokers[at];
-        if state.elr.contains(&id) {
-            // Not simulated. The product's election takes a replica that reports losses out of the
-            // ELR. One that did not report stays eligible, and the rule cuts its log all the same.
-            return;
-        }
-        let mut state = Cow::Borrowed(state);
-        if self.has_bug(ReplicationBug::CutAsMember) {
-            state.to_mut().isr.clear();
-        }
-        let (leader_epoch, has_leader) = match role {
-            Role::Leader { leadership, .. } => (leadership.leader_epoch(), true),
-            Role::Follower { epoch, leader } => (*epoch, leader.is_some()),
-        };
-        let replica = ReplicaLosses {
-            broker_id: id,
-            leader_epoch,
-            has_leader,
-            missing: &log.missing,
-            log_end_offset: log.end(),
-            is_compacted: false,
-        };
-        let offset = match refetch(&replica, &state) {
-            Refetch::Nothing => return,
-            Refetch::FromFirstLoss => log.missing[0].first,
-            Refetch::Everything => 0,
-        };
-        if let Some(offset) = self.cut_with_damage(at, offset) {
-            self.brokers[at].log.truncate(offset);
-            self.trace(|| format!("{id} cuts its log at {offset}, to fetch missing records"));
         }
     }
 

@@ -232,6 +232,7 @@ impl ReplicationWorld {
         }
         let id = broker.id;
         self.trace(|| format!("{id} dies{}", if loses_power { " in a power cut" } else { "" }));
+        self.lose_records(at);
         // A supervisor often restarts it immediately.
         let delay = if self.rng.bool() { self.rng.u64(5..40) } else { self.rng.u64(40..800) };
         self.after(delay, Event::Start(at));
@@ -240,6 +241,10 @@ impl ReplicationWorld {
     /// Wipes a broker's disk, unless another wiped broker has not recovered or too few in-sync
     /// replicas would be left.
     pub(super) fn wipe(&mut self, at: usize) {
+        if self.accidents.is_some() {
+            // With an accident elsewhere, a majority could lose records.
+            return self.crash(at, true);
+        }
         let id = self.brokers[at].id;
         let isr = &self.tree.state.isr;
         let whole = isr.iter().filter(|member| **member != id).count();

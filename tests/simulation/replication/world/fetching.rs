@@ -73,16 +73,24 @@ pub(super) type Part = (Option<Continuation>, Answer);
 pub(super) enum Answer {
     Error,
     Diverging(EpochEnd),
-    /// The first offset, the records, and the leader's high watermark.
-    Records(i64, Batches, usize),
+    /// The follower's log ends before the leader's start.
+    OutOfRange {
+        start: usize,
+    },
+    Records {
+        from: i64,
+        batches: Batches,
+        high_watermark: usize,
+        start: usize,
+    },
 }
 
 impl Answer {
     /// Each record counts as one byte.
     pub(super) fn bytes(&self) -> usize {
         match self {
-            Self::Records(_, batches, _) => batches.records.len(),
-            Self::Error | Self::Diverging(_) => 0,
+            Self::Records { batches, .. } => batches.records.len(),
+            Self::Error | Self::Diverging(_) | Self::OutOfRange { .. } => 0,
         }
     }
 }
@@ -228,7 +236,7 @@ impl ReplicationWorld {
     }
 
     fn take(&mut self, at: usize, link: &mut Link, answer: Answer) -> Result<(), BrokenInvariant> {
-        if let Answer::Records(_, batches, _) = &answer {
+        if let Answer::Records { batches, .. } = &answer {
             self.check_received(at, batches);
             if batches.has_bad_checksum() && !self.has_bug(ReplicationBug::AppendDamaged) {
                 link.damaged_offset = Some(self.brokers[at].log.end());
@@ -248,7 +256,19 @@ impl ReplicationWorld {
                 link.intake.close();
                 self.cut(at, epoch, diverging)?;
             }
-            Answer::Records(from, Batches { records, damage }, high_watermark) => {
+            Answer::OutOfRange { start } => {
+                link.pause(self.now + 2);
+                while log.records.len() < start {
+                    log.append(Record { epoch: -1, value: GAP });
+                }
+                self.follow_start(at, start);
+            }
+            Answer::Records {
+                from,
+                batches: Batches { records, damage },
+                high_watermark,
+                start,
+            } => {
                 let to = from + len(&records);
                 for (offset, record) in
                     (from..).zip(records).take_while(|(_, new)| new.epoch <= epoch)
@@ -266,9 +286,19 @@ impl ReplicationWorld {
                 if link.is_pipelined && log.end() != to {
                     link.pause(self.now + 2);
                 }
+                if start <= log.high_watermark {
+                    self.follow_start(at, start);
+                }
             }
         }
         Ok(())
+    }
+
+    /// A follower deletes its records before the leader's start.
+    fn follow_start(&mut self, at: usize, start: usize) {
+        let own = self.brokers[at].log.start;
+        self.check_deleted(at, own..start);
+        self.brokers[at].log.start = own.max(start);
     }
 
     /// A follower truncates its log where it diverges from the leader's.

@@ -1,4 +1,4 @@
-//! The invariants of damage and repair.
+//! The invariants of damage, accidents and repair.
 
 use std::ops::Range;
 
@@ -10,11 +10,9 @@ impl ReplicationWorld {
         (0..self.brokers.len()).any(|other| self.has_copy(other, at, offset))
     }
 
-    fn has_copy(&self, other: usize, at: usize, offset: usize) -> bool {
+    pub(super) fn has_copy(&self, other: usize, at: usize, offset: usize) -> bool {
         let value = |at: usize| self.brokers[at].log.records.get(offset).map(|record| record.value);
-        other != at
-            && value(other) == value(at)
-            && !self.brokers[other].log.damage.contains_key(&offset)
+        other != at && value(other) == value(at) && self.brokers[other].log.is_readable(offset)
     }
 
     fn violate(&mut self, at: usize, invariant: &'static str, what: &str) {
@@ -52,6 +50,48 @@ impl ReplicationWorld {
         if let Some(offset) = offsets.find(is_needed) {
             self.violate(at, "only lost records are given up", &format!("gives up {offset}"));
         }
+    }
+
+    /// No topic here has retention, so a follower has no reason to delete an acknowledged record.
+    pub(super) fn check_deleted(&mut self, at: usize, mut offsets: Range<usize>) {
+        if let Some(offset) = offsets.find(|offset| self.serves_acknowledged(at, *offset)) {
+            self.violate(at, "an accident costs no other copy", &format!("deletes {offset}"));
+        }
+    }
+
+    fn serves_acknowledged(&self, at: usize, offset: usize) -> bool {
+        let log = &self.brokers[at].log;
+        log.is_readable(offset)
+            && self.acknowledged.get(&(offset as i64)) == Some(&log.records[offset].value)
+    }
+
+    /// After accidents and a period without faults, every replica serves every acknowledged record.
+    /// Returns false if the partition waits for an operator instead, because its last member lacks
+    /// records and no other replica reaches its end. One copy of each record is enough then.
+    pub(super) fn settle_accidents(&mut self) -> Result<bool, BrokenInvariant> {
+        // A log that was cut at its start takes a while to fetch.
+        let deadline = self.now + 10_000;
+        while self.now < deadline && self.tree.state.isr.len() < self.brokers.len() {
+            self.run_until(self.now + 1_000)?;
+        }
+        let PartitionState { leader, isr, elr, .. } = &self.tree.state;
+        let is_member = |broker: &&Broker| isr.contains(&broker.id) || elr.contains(&broker.id);
+        let mut members = self.brokers.iter().filter(is_member);
+        let waits = leader.is_none() && members.all(|member| !member.log.missing.is_empty());
+        let count = self.brokers.len();
+        for (&offset, value) in &self.acknowledged {
+            let copies = (0..count).filter(|at| self.serves_acknowledged(*at, offset as usize));
+            let copies = copies.count();
+            if copies < if waits { 1 } else { count } {
+                let what =
+                    format!("{copies} replicas have {value} at {offset}: {}", self.summary());
+                return Err(BrokenInvariant {
+                    invariant: "acknowledged records are readable",
+                    what,
+                });
+            }
+        }
+        Ok(!waits)
     }
 
     /// After a period without faults, each damaged range begins with a record that has no intact

@@ -5,7 +5,7 @@ use super::*;
 impl ReplicationWorld {
     /// The leader is in the ISR, every member of the ISR or ELR is a replica and occurs once, and
     /// the leader epoch increases by at most one, and by exactly one if the leader changes. A
-    /// mirror raises it by more.
+    /// mirror raises it by more, and so does a log that is ahead of the tree.
     pub(super) fn check_state(&mut self, state: &PartitionState) {
         let before = &self.tree.state;
         let is_replica = |id: &BrokerId| self.brokers.iter().any(|broker| broker.id == *id);
@@ -14,7 +14,7 @@ impl ReplicationWorld {
             && all().collect::<BTreeSet<_>>().len() == state.isr.len() + state.elr.len()
             && state.leader.is_none_or(|leader| state.isr.contains(&leader));
         let rises = state.leader_epoch - before.leader_epoch;
-        let is_raise = rises > 1 && self.mirror.is_some();
+        let is_raise = rises > 1 && (self.mirror.is_some() || self.accidents.is_some());
         let is_step = rises == 1 || is_raise || (rises == 0 && state.leader == before.leader);
         if !is_well_formed || !is_step {
             let what = format!("{before:?} is followed by {state:?}");
@@ -22,11 +22,12 @@ impl ReplicationWorld {
         }
     }
 
-    /// Only replicas that must have all committed records are elected.
+    /// Only replicas that must have all committed records are elected, unless the logs are
+    /// compared.
     pub(super) fn check_election(&mut self, state: &PartitionState) {
         let before = &self.tree.state;
         let is_clean = |id: &BrokerId| before.isr.contains(id) || before.elr.contains(id);
-        if !state.isr.iter().all(is_clean) {
+        if !state.isr.iter().all(is_clean) && self.accidents.is_none() {
             let what = format!("{before:?} is followed by {state:?}");
             self.violation = Some(BrokenInvariant { invariant: "elections are clean", what });
         }
@@ -70,8 +71,9 @@ impl ReplicationWorld {
 
     /// Runs after every event, and looks only at the last `BATCH` acknowledged records.
     pub(super) fn check(&self) -> Result<(), BrokenInvariant> {
-        // Every replica in the ISR has all acknowledged records on its disk.
-        for id in &self.tree.state.isr {
+        // Every replica in the ISR or the ELR has all acknowledged records on its disk.
+        let PartitionState { isr, elr, .. } = &self.tree.state;
+        for id in isr.iter().chain(elr) {
             let broker = self.brokers.iter().find(|broker| broker.id == *id);
             let Some(broker) = broker.filter(|broker| !broker.has_lost_disk) else { continue };
             for (offset, value) in self.acknowledged.iter().rev().take(BATCH) {
@@ -81,9 +83,9 @@ impl ReplicationWorld {
                     && !self.is_given_up(*value)
                 {
                     let what = format!(
-                        "{id} is in the ISR {:?} but has {held:?} at {offset} instead of {value}, \
-                         {} on disk",
-                        self.tree.state.isr, broker.log.flushed
+                        "{id} is in the ISR {isr:?} or the ELR {elr:?} but has {held:?} at \
+                         {offset} instead of {value}, {} on disk",
+                        broker.log.flushed
                     );
                     return Err(BrokenInvariant {
                         invariant: "the ISR has what is committed",

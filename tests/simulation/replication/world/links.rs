@@ -1,6 +1,6 @@
 //! Brokers ping each other, and report the links that fail and a damaged replica.
 
-use ottla_common::cluster_tree::{Condition, LogHistory, LogPosition, LogReport, ReportedLog};
+use ottla_common::cluster_tree::Condition;
 
 use super::*;
 
@@ -45,27 +45,6 @@ impl ReplicationWorld {
         if before.as_deref() != Some(report) {
             self.trace(|| format!("{from} reports {report:?}"));
             self.changed();
-        }
-    }
-
-    /// Every eligible replica vouches for its log, since no loss goes unnoticed here.
-    pub(super) fn show_eligible_logs(&self, image: &mut MetadataImage) {
-        for broker in self.brokers.iter().filter(|broker| self.tree.state.elr.contains(&broker.id))
-        {
-            let Some(&(broker_epoch, _)) = self.tree.registrations.get(&broker.id) else {
-                continue;
-            };
-            let log = ReportedLog {
-                leader_epoch: self.tree.state.leader_epoch,
-                end: LogPosition { epoch: broker.log.last_epoch(), offset: broker.log.end() },
-                epoch_start: 0,
-                history: LogHistory::Running,
-                lost_from: None,
-                is_epoch_unconfirmed: false,
-            };
-            let logs = [(Uuid([1; 16]), [(0, log)].into())].into();
-            let page = LogReport { broker_epoch, logs, ..LogReport::default() };
-            image.log_reports.pages.insert((broker.id, 0), Arc::new(page));
         }
     }
 

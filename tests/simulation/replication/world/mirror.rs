@@ -101,7 +101,7 @@ impl Simulation for MirrorWorld {
 
     fn new(seed: u64, bug: Option<MirrorBug>) -> Self {
         let mut world = ReplicationWorld::new(seed, None);
-        world.damage_rates = None;
+        (world.damage_rates, world.accidents) = (None, None);
         let (rng, until) = (&mut world.rng, world.faults_until);
         let steps: &[Step] = match rng.u8(..6) {
             0 | 1 => &[],

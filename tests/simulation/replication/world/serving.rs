@@ -2,6 +2,7 @@
 
 use ottla_broker::replication::rules::pipeline::stream::{Continuation, Cursor, Sent};
 use ottla_broker::replication::rules::pipeline::window::{Arrival, Window};
+use ottla_broker::replication::rules::witnesses::start_for_followers;
 
 use super::fetching::{Answer, Part, Position, Report};
 use super::*;
@@ -144,8 +145,7 @@ impl ReplicationWorld {
             let part =
                 entry.zip(room).map(|(entry, room)| self.read(at, follower, entry, room, number));
             let bytes = part.as_ref().map_or(0, |(_, answer)| answer.bytes());
-            let is_urgent =
-                bytes > 0 || matches!(part, Some((_, Answer::Error | Answer::Diverging(_))));
+            let is_urgent = bytes > 0 || !matches!(part, None | Some((_, Answer::Records { .. })));
             if !is_urgent && !window.has_surplus() && self.now < session.deadline {
                 return;
             }
@@ -181,6 +181,9 @@ impl ReplicationWorld {
         }
         let room = if entry.cursor.waits(response) { 0 } else { room };
         let first = usize::try_from(from).unwrap_or(0);
+        if first < broker.log.start {
+            return (named(from), Answer::OutOfRange { start: broker.log.start });
+        }
         let readable = self.readable_from(at, first);
         if readable == 0 {
             return (named(from), Answer::Error);
@@ -191,7 +194,9 @@ impl ReplicationWorld {
             let is_backlog = to < broker.log.high_watermark as i64;
             entry.cursor.advance(Sent { stream, from, to, is_backlog, response });
         }
-        (named(to), Answer::Records(from, batches, broker.log.high_watermark))
+        let Log { start, high_watermark, ref missing, .. } = broker.log;
+        let start = start_for_followers(start as i64, missing) as usize;
+        (named(to), Answer::Records { from, batches, high_watermark, start })
     }
 
     /// Whether the broker leads in the entry's epoch, and does not need its position again.
