@@ -76,6 +76,8 @@ class Round:
         self.hits: list[Hit] = []
         self.repairs: list[str] = []
         self.stage = "before the accident"
+        # The size of the victim's log when this round last started it.
+        self.started_at_byte: int | None = None
 
     def describe(self) -> str:
         accidents = " and ".join(hit.description for hit in self.hits) or "no accident"
@@ -93,12 +95,15 @@ class Round:
         self._strike()
         hit = {partition_of(self.directory, file) for each in self.hits for file in each.files}
         affected = sorted(held if None in hit else held & hit)
+        if self.state != "running":
+            self._start()
         self._recover("after the accident")
         self._lead(affected, "with the victim as the leader")
         self._rebuild(affected)
         if self.state == "running":
             # Damage that open files hide shows now, and not in a later round together with another broker's.
             self._halt(self.chance.choice(["killed", "stopped"]))
+            self._start()
             self._recover("after a later restart")
             self._lead(affected, "with the victim as the leader after a later restart")
         self.site.expect_running()
@@ -123,12 +128,13 @@ class Round:
                 self.hits.append(second)
         self.site.note(self.describe())
 
+    def _start(self) -> None:
+        self.started_at_byte = Path(self.broker.log.name).stat().st_size
+        self.broker.start()
+
     def _recover(self, stage: str) -> None:
-        """Starts the victim if it is down. As soon as health passes, the cluster must serve everything."""
+        """As soon as health passes, the cluster must serve everything."""
         self._enter(stage)
-        is_starting = not self.broker.runs() and (self.state != "running" or stage != "after the accident")
-        if is_starting:
-            self.broker.start()
 
         def serve() -> None:
             self.workload.check()
@@ -136,19 +142,28 @@ class Round:
 
         def expect_healthy() -> None:
             if problems := self.site.health.check_promise(serve, self.site.patience_s):
-                if is_starting and not self.broker.runs():
-                    self._repair()
+                self._repair()
                 raise Unavailable(f"the cluster does not recover: {problems[0]}")
 
-        self.site.insist(expect_healthy)
+        self.site.insist(expect_healthy, may_exit=self.broker if self.started_at_byte is not None else None)
 
     def _repair(self) -> None:
-        repair = remedies.after_refused_start(self.broker, [file for hit in self.hits for file in hit.files])
-        if not repair:
+        """Applies a remedy if the victim has refused something at its start."""
+        if self.started_at_byte is None:
+            return
+        # The broker may exit at any moment, and its last words must not be missed.
+        has_exited = not self.broker.runs()
+        with Path(self.broker.log.name).open("rb") as log:
+            log.seek(self.started_at_byte)
+            printed = log.read().decode(errors="replace")
+        damaged = [file for hit in self.hits for file in hit.files]
+        remedy = remedies.after_refused_start if has_exited else remedies.after_refused_log
+        if repair := remedy(self.broker, printed, damaged):
+            self.site.note(f"by hand: {repair}")
+            self.repairs.append(repair)
+            self._start()
+        elif has_exited:
             raise Failed(f"the broker does not start, and no remedy is known: {self.broker.printed()[-1:]}")
-        self.site.note(f"by hand: {repair}")
-        self.repairs.append(repair)
-        self.broker.start()
 
     def _lead(self, partitions: list[Partition], stage: str) -> None:
         self._enter(stage)

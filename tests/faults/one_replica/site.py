@@ -89,22 +89,22 @@ class Site:
             raise Unavailable(f"`ottla {' '.join(words)}` fails: {done.stderr.strip()} {done.stdout.strip()}")
         return [json.loads(line) for line in done.stdout.splitlines() if line.startswith("{")]
 
-    def insist(self, step: Callable[[], Result]) -> Result:
-        """Repeats a step while the cluster is unavailable."""
+    def insist(self, step: Callable[[], Result], may_exit: Process | None = None) -> Result:
+        """Repeats a step while the cluster is unavailable. Fails at once if a server exits, except for `may_exit`."""
         deadline = time.monotonic() + self.patience_s
         while True:
             try:
                 return step()
             except Unavailable as unavailable:
-                self.expect_running()
+                self.expect_running(may_exit)
                 if time.monotonic() > deadline:
                     verdict = self.health.problems()[:3] or "passes"
                     raise Failed(f"{unavailable} after {self.patience_s:.0f} s; health: {verdict}") from None
                 time.sleep(POLL_S)
 
-    def expect_running(self) -> None:
+    def expect_running(self, may_exit: Process | None = None) -> None:
         for server in self.servers.processes:
-            if not server.runs():
+            if server is not may_exit and not server.runs():
                 raise Failed(f"{server.name} has exited with status {server.process.returncode}: {server.printed()[-1:]}")
 
     def expect_no_crash(self) -> None:
