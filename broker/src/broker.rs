@@ -55,6 +55,7 @@ use crate::handlers::shared::context::Parts;
 use crate::monitoring::{self, BrokerPages, CoordinatorSurvey};
 use crate::replication::background::directories::DirectoryRecord;
 use crate::replication::background::housekeeping;
+use crate::replication::background::impairment_watch::report_at_start;
 use crate::replication::background::repairs::await_copies;
 use crate::replication::background::resignation::KeptLogs;
 use crate::schemas::http::RegistryPort;
@@ -214,6 +215,10 @@ impl Broker {
             &background,
         )
         .await?;
+        let (replicas, found) = (&parts.replicas, &parts.impairments);
+        let report =
+            async || report_at_start(&client, config.broker_id, &newest, replicas, found).await;
+        coordinator.until_answered(report).await?;
         let pages = Arc::new(BrokerPages {
             parts: parts.clone(),
             broker_epoch: broker_epoch.clone(),

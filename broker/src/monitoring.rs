@@ -295,23 +295,6 @@ impl Figures {
                 ("failed_schema_validations", "Batches that do not fit their topic's schemas", {
                     metrics.failed_schema_validations.get()
                 }),
-                ("scrubbed_bytes", "Bytes that scrubs have read", metrics.scrubbed_bytes.get()),
-                ("repaired_ranges", "Damaged parts of logs that were repaired", {
-                    metrics.repaired_ranges.get()
-                }),
-                (
-                    "refetched_records",
-                    "Committed records dropped after an accident, to be fetched again",
-                    {
-                        parts
-                            .replicas
-                            .logs()
-                            .dirs()
-                            .iter()
-                            .map(|dir| dir.trash().refetched_records())
-                            .sum()
-                    },
-                ),
                 ("isr_shrinks", "Replicas that local leaders removed from their ISRs", {
                     metrics.isr_shrinks.get()
                 }),
@@ -337,6 +320,7 @@ impl Figures {
             usage: UsageFigures::of(parts),
             telemetry: parts.telemetry.figures(),
         };
+        figures.counters.extend(repairs(parts));
         figures.counters.extend(share::counters(parts));
         figures.counters.extend(bucket::counters(parts));
         figures.counters.extend(refusals(parts));
@@ -350,6 +334,18 @@ fn refusals(parts: &Parts) -> [(&'static str, &'static str, u64); 2] {
     [
         ("refused_producer_ids", "Producer IDs beyond producer.ids.per.hour.max", ids.get()),
         ("refused_schemas", "Additions beyond schema.registry.user.bytes.max", schemas.get()),
+    ]
+}
+
+fn repairs(parts: &Parts) -> [(&'static str, &'static str, u64); 3] {
+    let (metrics, dirs) = (&parts.metrics, parts.replicas.logs().dirs());
+    let refetched = dirs.iter().map(|dir| dir.trash().refetched_records()).sum();
+    [
+        ("scrubbed_bytes", "Bytes that scrubs have read", metrics.scrubbed_bytes.get()),
+        ("repaired_ranges", "Damaged parts of logs that were repaired", {
+            metrics.repaired_ranges.get()
+        }),
+        ("refetched_records", "Committed records dropped to be fetched again", refetched),
     ]
 }
 

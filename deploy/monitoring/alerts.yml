@@ -37,7 +37,10 @@ groups:
         annotations:
           summary: "A replica that was not in sync became a leader: records may be lost"
       - alert: OttlaReplicaRefetched
-        expr: increase(ottla_broker_refetched_records_total[1h]) > 0
+        # The counter usually rises before a broker's first scrape.
+        expr: >-
+          increase(ottla_broker_refetched_records_total[1h]) > 0
+          or (ottla_broker_refetched_records_total > 0 unless ottla_broker_refetched_records_total offset 1h)
         labels:
           severity: warning
         annotations:

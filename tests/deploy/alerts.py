@@ -66,7 +66,7 @@ class Prometheus:
         for kind in "broker", "coordinator":
             targets = [cluster.network.address(kind, node, HTTP_PORT) for node in NODES]
             config = re.sub(r'\["one\.example.*\]', json.dumps(targets), config, count=1)
-        short = re.sub(r"\[\d+[mh]\]", "[8s]", re.sub(r"for: \w+", "for: 1s", self.rules))
+        short = re.sub(r"\[\d+[mh]\]", "[8s]", re.sub(r"for: \w+", "for: 1s", self.rules)).replace("offset 1h", "offset 8s")
         token = cluster.security.settings("broker")["http.auth.token"]
         for name, text in ("prometheus.yml", config), ("alerts.yml", short), ("ottla-token", token):
             with open(os.path.join(base, name), "w") as file:

@@ -237,7 +237,7 @@ async fn checkpoints_are_written_at_the_configured_interval() {
     // With the default interval, two checkpoints would take longer than the timeout.
     for end in 1..=3 {
         put(&mut client, "t", &["a"]).await;
-        let is_written = || std::fs::read_to_string(&file).ok()?.find(&format!("t 0 {end}"));
+        let is_written = || std::fs::read_to_string(&file).ok()?.find(&format!("t 0 \t\t{end}"));
         eventually(async || is_written()).await;
     }
     brokers.stop().await;

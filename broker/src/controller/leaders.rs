@@ -94,6 +94,15 @@ impl PartitionScan<'_> {
         let mut leaders = BTreeSet::new();
         for (number, partition) in (0_i32..).zip(&topic.partitions) {
             let Some(assignment) = finished(partition) else { continue };
+            // A damaged replica is in sync too, and may need the one that goes for its repair.
+            let is_damaged =
+                |id: &BrokerId| self.image.impairments_of(*id, topic.id, number).is_unreadable;
+            let can_repair = |id: &BrokerId| self.image.brokers.contains_key(id) && !is_damaged(id);
+            if assignment.replicas.iter().any(is_damaged)
+                && partition.removing.iter().any(can_repair)
+            {
+                continue;
+            }
             // Its new replicas may be in sync without its uncommitted records.
             let removes_older_leader = partition.leader.is_some_and(|id| {
                 partition.removing.contains(&id) && self.image.brokers_ignoring_moves.contains(&id)

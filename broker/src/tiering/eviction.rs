@@ -55,20 +55,35 @@ pub(super) fn is_urgent(service: &Service, partition: &Partition) -> bool {
 pub(super) fn local_limits(service: &Service, partition: &Partition) -> RetentionLimits {
     if lacks_room(service, partition) {
         // Evicting early is better than refusing records.
-        return RetentionLimits { max_bytes: Some(0), is_local: true, ..Default::default() };
+        return no_local_records();
     }
     let tiering = partition.log().tiering();
     let limits = service.limits(tiering.local_retention_ms, tiering.local_retention_bytes);
     RetentionLimits { is_local: true, ..limits }
 }
 
-/// Evicts only what this broker has just found in its own bucket, object by object.
 pub(super) async fn evict(
     service: &Service,
     partition: &Arc<Partition>,
 ) -> Result<(), BucketError> {
-    let (limits, start) =
-        (local_limits(service, partition), partition.log().figures().offsets.start);
+    evict_before(service, partition, local_limits(service, partition), i64::MAX).await?;
+    // The other replicas may have evicted the records that a repair waits for.
+    let Some(end) = partition.log().tier().unrepaired_uploaded_end() else { return Ok(()) };
+    evict_before(service, partition, no_local_records(), end).await
+}
+
+fn no_local_records() -> RetentionLimits {
+    RetentionLimits { max_bytes: Some(0), is_local: true, ..Default::default() }
+}
+
+/// Evicts only what this broker has just found in its own bucket, object by object.
+async fn evict_before(
+    service: &Service,
+    partition: &Arc<Partition>,
+    limits: RetentionLimits,
+    end_max: i64,
+) -> Result<(), BucketError> {
+    let start = partition.log().figures().offsets.start;
     let may_evict = partition.log().tiering().is_enabled
         && !partition.log().config().cleanup_compact
         && service.may_delete(partition)
@@ -83,7 +98,7 @@ pub(super) async fn evict(
     }
     let manifest = partition.remote_part().manifest().await?;
     let end = tasks::block_in_place(|| {
-        partition.log().tier().evictable_end(&manifest, &partition.local_log(), limits)
+        partition.log().tier().evictable_end(&manifest, &partition.local_log(), limits).min(end_max)
     });
     if end <= start {
         if is_urgent(service, partition) && partition.log().tier().active_base_offset() <= start {

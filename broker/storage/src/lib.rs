@@ -44,6 +44,7 @@
 //! | `N.snapshot` | the producers as of offset N | [`producers`] |
 //! | `N.start` | the records before N were removed on purpose | `start_mark` |
 //! | `leader-epoch-checkpoint` | where each leader epoch begins | [`leader_epochs`] |
+//! | `latest-leader-epoch` | the newest of them, before its checkpoint | `epoch_note` |
 //! | `partition.metadata` | the topic ID | [`checkpoints`] |
 //! | `missing-offsets` | records that the log has lost, or may have | [`checkpoints`] |
 //! | `damaged-offsets` | those of them that await a repair | [`log::damage`] |

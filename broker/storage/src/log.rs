@@ -34,6 +34,7 @@ pub(crate) mod append_validation;
 pub(crate) mod cleaning_state;
 pub mod damage;
 pub(crate) mod deleted_files;
+pub(crate) mod epoch_note;
 pub(crate) mod flush_request;
 pub(crate) mod folder;
 pub(crate) mod inventory_entry;

@@ -39,6 +39,7 @@ use crate::formats::checkpoints::{
 };
 use crate::formats::leader_epochs::{EpochEntry, LeaderEpochs};
 use crate::log::damage::{DamageRecord, EpochDoubts};
+use crate::log::epoch_note;
 use crate::log::folder::LogFolder;
 use crate::log::producers::{ProducerState, ProducerStateManager, SnapshotFiles};
 use crate::log::start_mark::StartMark;
@@ -84,6 +85,12 @@ pub(super) fn open_in(
     // A folder that is gone takes everything with it; the recovery point tells how much.
     let expected = expected.filter(|_| !is_new);
     let options = expected.as_ref().map_or(options, |expected| expected.complete(options));
+    let may_be_outdated = !options.is_same_boot || options.start_marks == StartMarks::Outdated;
+    let noted_epoch = if is_new || options.was_clean {
+        None
+    } else {
+        epoch_note::take(file_system, &folder, may_be_outdated)?
+    };
     let recover = |options| {
         let recovery = Recovery {
             file_system: file_system.clone(),
@@ -100,7 +107,8 @@ pub(super) fn open_in(
             last_gap: Cell::default(),
             marked_start: Cell::default(),
             gapless_from: Cell::default(),
-            outdated_from: Cell::default(),
+            doubted_from: Cell::default(),
+            noted_epoch,
             unconfirmed_epoch: Cell::default(),
             gaps_without_epochs: RefCell::default(),
             suspects: RefCell::default(),
@@ -159,10 +167,11 @@ struct Recovery<'a> {
     marked_start: Cell<i64>,
     /// Behind the last gap between segments that were to be deleted. The log starts no earlier.
     gapless_from: Cell<i64>,
-    /// Where the first segment begins that is a copy from before a compaction. It may have values
-    /// whose tombstones are gone, so the log is fetched again from there if another replica has it.
-    outdated_from: Cell<Option<i64>>,
-    /// An epoch that no batch behind its first one confirms.
+    /// From here on the log may be wrong, and is fetched again if another replica has it.
+    doubted_from: Cell<Option<i64>>,
+    /// See [`epoch_note`].
+    noted_epoch: Option<EpochEntry>,
+    /// An epoch that neither that note nor a second batch confirms.
     unconfirmed_epoch: Cell<Option<EpochEntry>>,
     /// See [`EpochDoubts::gaps`].
     gaps_without_epochs: RefCell<Vec<OffsetRange>>,
@@ -220,7 +229,7 @@ impl Recovery<'_> {
             let repairable = self.repairable.borrow();
             write_ranges(&self.file_system, self.folder, DAMAGED_OFFSETS_FILE, &repairable)?;
         }
-        let doubts = self.last_gap.get().into_iter().chain(self.outdated_from.get());
+        let doubts = self.last_gap.get().into_iter().chain(self.doubted_from.get());
         missing.extend(doubts.map(|first| OffsetRange { first, next: first }));
         let suspects = self.suspects.take();
         let suspects = segments.iter().filter(|segment| suspects.contains(&segment.base_offset()));

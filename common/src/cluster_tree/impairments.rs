@@ -33,7 +33,7 @@ pub struct TroubledLink {
 #[serde(default)]
 pub struct ImpairmentReport {
     pub version: u32,
-    /// The registration for which the report holds.
+    /// The registration for which the report holds; -1 before the broker has registered.
     pub broker_epoch: BrokerEpoch,
     pub clock: Condition,
     pub links: Vec<TroubledLink>,

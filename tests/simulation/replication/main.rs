@@ -125,11 +125,13 @@ pub enum ReplicationBug {
     LogEndsAtGap,
     /// The leader epoch of one batch proves that the tree is older than the log.
     LoneEpochIsBelieved,
+    /// The leader epoch of the last batch is not compared with the log's note.
+    EpochNoteIsIgnored,
 }
 
 impl ReplicationBug {
     /// Each with its label.
-    const ALL: [(&str, Self); 37] = [
+    const ALL: [(&str, Self); 38] = [
         ("S1", Self::IgnoreMinIsr),
         ("S2", Self::TruncateToHighWatermark),
         ("S3", Self::TruncateOnce),
@@ -167,6 +169,7 @@ impl ReplicationBug {
         ("own", Self::LostRangeIsCompaction),
         ("own", Self::LogEndsAtGap),
         ("own", Self::LoneEpochIsBelieved),
+        ("own", Self::EpochNoteIsIgnored),
     ];
 
     fn needs_accidents(self) -> bool {
@@ -176,6 +179,7 @@ impl ReplicationBug {
                 | Self::LostRangeIsCompaction
                 | Self::LogEndsAtGap
                 | Self::LoneEpochIsBelieved
+                | Self::EpochNoteIsIgnored
         )
     }
 

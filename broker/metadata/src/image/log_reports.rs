@@ -65,10 +65,13 @@ impl MetadataImage {
         report.map(|report| report.condition_of(topic, partition)).unwrap_or_default()
     }
 
-    /// The impairments of a replica that its broker has reported since it registered.
+    /// The impairments of a replica that its broker has reported since it started.
     pub fn impairments_of(&self, broker: BrokerId, topic: TopicId, partition: i32) -> Impairments {
         let report = self.log_reports.impairments.get(&broker);
-        let report = report.filter(|report| self.has_registration(broker, report.broker_epoch));
+        let report = report.filter(|report| {
+            report.broker_epoch == BrokerEpoch::NONE
+                || self.has_registration(broker, report.broker_epoch)
+        });
         let Some(report) = report else { return Impairments::default() };
         let links = report.links.iter();
         let links = links.filter(|link| self.has_registration(link.to, link.broker_epoch));

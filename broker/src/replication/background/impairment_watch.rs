@@ -91,6 +91,36 @@ pub(crate) struct ImpairmentWatch {
     pub found: Arc<ArcSwap<OwnImpairments>>,
 }
 
+/// Reports the replicas that the start has found damaged, before the broker registers. The
+/// controller would otherwise let them lead, or remove the replicas that can repair them.
+pub(crate) async fn report_at_start(
+    client: &Client,
+    broker_id: BrokerId,
+    image: &ImageHandle<Newest>,
+    replicas: &ReplicaManager,
+    found: &ArcSwap<OwnImpairments>,
+) -> Result<(), CoordinationClientError> {
+    let unreadable = Arc::new(unreadable(replicas));
+    if unreadable.is_empty() {
+        return Ok(());
+    }
+    found.store(Arc::new(OwnImpairments { unreadable, ..OwnImpairments::default() }));
+    let report = found.load().report(BrokerEpoch::NONE).encode();
+    publish(client, image, &ImpairmentReport::path(broker_id), Some(report)).await
+}
+
+fn unreadable(replicas: &ReplicaManager) -> BTreeMap<TopicPartition, UnreadableReplica> {
+    let mut unreadable = BTreeMap::new();
+    for partition in replicas.all() {
+        let load_failure = partition.replica().load_failure();
+        if load_failure.is_some() || partition.log().local().damage().is_damaged() {
+            let replica = UnreadableReplica { topic_id: partition.topic_id(), load_failure };
+            unreadable.insert(partition.topic_partition().clone(), replica);
+        }
+    }
+    unreadable
+}
+
 impl ImpairmentWatch {
     pub(crate) async fn run(self, shutdown: Shutdown) {
         tokio::select! {
@@ -154,25 +184,13 @@ impl ImpairmentWatch {
 
         watched.looks += 1;
         let unreadable = if watched.looks.is_multiple_of(LOOKS_PER_SCAN) {
-            Arc::new(self.unreadable())
+            Arc::new(unreadable(&self.replicas))
         } else {
             Arc::clone(&before.unreadable)
         };
         let found = OwnImpairments { clock, links, clock_ahead_ms, unreachable, unreadable };
         found.log_changes_since(&before);
         self.found.store(Arc::new(found));
-    }
-
-    fn unreadable(&self) -> BTreeMap<TopicPartition, UnreadableReplica> {
-        let mut unreadable = BTreeMap::new();
-        for partition in self.replicas.all() {
-            let load_failure = partition.replica().load_failure();
-            if load_failure.is_some() || partition.log().local().damage().is_damaged() {
-                let replica = UnreadableReplica { topic_id: partition.topic_id(), load_failure };
-                unreadable.insert(partition.topic_partition().clone(), replica);
-            }
-        }
-        unreadable
     }
 
     /// Runs beside the looks, since it may wait long for the coordinators.

@@ -54,7 +54,7 @@ pub(crate) async fn await_copies(
                 let name = name.clone();
                 let skip = move || log.damage().skip_lost_start(wall_time_ms());
                 if let Some(Err(error)) = panics::propagate(tasks::spawn_blocking(skip).await) {
-                    warn!(partition = %name, %error, "cannot start the log behind its lost records");
+                    warn!(partition = %name, %error, "cannot start behind lost records");
                 }
             }
             None => {}

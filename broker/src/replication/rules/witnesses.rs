@@ -1,8 +1,10 @@
 //! Decides what the other replicas learn from files that may be damaged. Pure; the broker and the
 //! simulator both call it.
 
+use ottla_common::types::BrokerId;
 use ottla_metadata::image::PartitionImage;
 use ottla_storage::formats::checkpoints::OffsetRange;
+use ottla_storage::log::damage::start_before_losses;
 
 /// Whether a start drops its log's last batch, of which nothing else confirms the leader epoch. No
 /// CRC covers that epoch. One above the partition's would otherwise prove that the tree is older
@@ -13,19 +15,21 @@ pub fn is_false_epoch(unconfirmed_epoch: i32, state: &PartitionImage, is_tree_ol
     unconfirmed_epoch > state.leader_epoch && !is_tree_old && state.replicas.len() > 1
 }
 
+/// Whether a start drops such a batch whatever its epoch is, because nothing relies on this copy. A
+/// false epoch could hide that the leader has another batch there.
+pub fn is_spare_copy(broker_id: BrokerId, state: &PartitionImage, is_tree_old: bool) -> bool {
+    let is_member = state.isr.contains(&broker_id) || state.elr.contains(&broker_id);
+    state.leader.is_some() && !is_member && !is_tree_old
+}
+
 /// The log start offset that a leader sends to its followers, which delete everything before it.
 /// Records that the leader has lost right before its start were not deleted.
 pub fn start_for_followers(log_start_offset: i64, missing: &[OffsetRange]) -> i64 {
-    let lower = |start: i64, lost: &OffsetRange| {
-        if lost.next == start { lost.first } else { start }
-    };
-    missing.iter().rev().fold(log_start_offset, lower)
+    start_before_losses(log_start_offset, missing)
 }
 
 #[cfg(test)]
 mod tests {
-    use ottla_common::types::BrokerId;
-
     use super::*;
 
     #[test]
@@ -39,6 +43,17 @@ mod tests {
         assert!(!is_false_epoch(4, &state(3), false), "a leader may have had this epoch");
         assert!(!is_false_epoch(260, &state(3), true), "the directory's generation agrees");
         assert!(!is_false_epoch(260, &state(1), false), "no other replica has the batch");
+    }
+
+    #[test]
+    fn a_copy_is_spare_while_others_lead_and_are_eligible() {
+        let [leader, eligible, behind] = [1, 2, 3].map(BrokerId);
+        let (isr, elr) = (vec![leader], vec![eligible]);
+        let state = PartitionImage { leader: Some(leader), isr, elr, ..PartitionImage::default() };
+        let spare = [leader, eligible, behind].map(|id| is_spare_copy(id, &state, false));
+        assert_eq!(spare, [false, false, true]);
+        assert!(!is_spare_copy(behind, &state, true));
+        assert!(!is_spare_copy(behind, &PartitionImage { leader: None, ..state }, false));
     }
 
     #[test]

@@ -64,6 +64,11 @@ impl<'a> LocalTier<'a> {
         missing.find(|range| range.first.max(offset) < range.next).map(|range| range.first)
     }
 
+    /// Where the last uploaded segment ends that cannot be repaired from other replicas.
+    pub(crate) fn unrepaired_uploaded_end(&self) -> Option<i64> {
+        self.log.local().damage().unrepaired_segments_end(self.log.pointer()?.end_offset)
+    }
+
     pub(crate) fn take_requested_start(&self) -> Option<i64> {
         Some(self.log.requested_start.swap(0, Ordering::Relaxed)).filter(|offset| *offset > 0)
     }

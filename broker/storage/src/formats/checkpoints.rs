@@ -41,13 +41,15 @@ const PARTITION_KEY: &str = "ottla_partition";
 
 /// Kafka ignores this file.
 pub(crate) const MISSING_OFFSETS_FILE: &str = "missing-offsets";
+/// See [`crate::log::epoch_note`].
+pub(crate) const EPOCH_NOTE_FILE: &str = "latest-leader-epoch";
 /// The missing offsets that await a copy from another replica, in the same format.
 pub(crate) const DAMAGED_OFFSETS_FILE: &str = "damaged-offsets";
 /// One entry: the log and the segment that the scrub has checked last.
 pub(crate) const SCRUB_FILE: &str = "scrub-offset-checkpoint";
 
 /// A file's place in this list, from 1, is the number of tabs that identify it.
-const TABBED_FILES: [&str; 8] = [
+const TABBED_FILES: [&str; 9] = [
     RECOVERY_POINT_FILE,
     HIGH_WATERMARK_FILE,
     LOG_START_FILE,
@@ -56,6 +58,7 @@ const TABBED_FILES: [&str; 8] = [
     LEADER_EPOCH_FILE,
     MISSING_OFFSETS_FILE,
     DAMAGED_OFFSETS_FILE,
+    EPOCH_NOTE_FILE,
 ];
 
 /// The offsets from `first` up to, but not including, `next`. Among missing offsets, an empty range
@@ -192,13 +195,19 @@ pub(crate) fn read_epochs(
     file_system: &FileSystem,
     folder: &Path,
 ) -> Result<Content<LeaderEpochs>, StorageError> {
+    read_epochs_in(file_system, &folder.join(LEADER_EPOCH_FILE))
+}
+
+pub(crate) fn read_epochs_in(
+    file_system: &FileSystem,
+    path: &Path,
+) -> Result<Content<LeaderEpochs>, StorageError> {
     let parse = |[leader_epoch, start_offset]: [&str; 2]| {
         let leader_epoch = leader_epoch.parse().ok()?;
         Some(EpochEntry { leader_epoch, start_offset: start_offset.parse().ok()? })
     };
-    let path = folder.join(LEADER_EPOCH_FILE);
-    read(file_system, &path, |content| {
-        let entries = parse_lines(&path, content, parse)?;
+    read(file_system, path, |content| {
+        let entries = parse_lines(path, content, parse)?;
         let epochs = LeaderEpochs::from_entries(entries.iter().copied());
         if epochs.entries() == entries {
             Ok(epochs)
@@ -214,13 +223,17 @@ pub(crate) fn write_epochs(
     epochs: &LeaderEpochs,
     syncing: Syncing,
 ) -> Result<(), StorageError> {
-    let mut text = format!("0\n{}\n", epochs.entries().len());
-    for entry in epochs.entries() {
+    let path = folder.join(LEADER_EPOCH_FILE);
+    let text = encode_epochs(epochs.entries(), &path);
+    file_system.replace(&path, text.as_bytes(), syncing).map_err(StorageError::io("write", &path))
+}
+
+pub(crate) fn encode_epochs(entries: &[EpochEntry], path: &Path) -> String {
+    let mut text = format!("0\n{}\n", entries.len());
+    for entry in entries {
         let _ = writeln!(text, "{} {}", entry.leader_epoch, entry.start_offset);
     }
-    let path = folder.join(LEADER_EPOCH_FILE);
-    let written = file_system.replace(&path, with_checksum(text, &path).as_bytes(), syncing);
-    written.map_err(StorageError::io("write", &path))
+    with_checksum(text, path)
 }
 
 /// In order.
@@ -286,8 +299,8 @@ pub(crate) fn read_topic_id(
         Some(owner) => Err(StorageError::WrongDirectory {
             path: folder.to_owned(),
             what: format!(
-                "this is the directory of {owner}, as its {PARTITION_METADATA_FILE} says. Give it \
-                 that name again, or move it away"
+                "this is the directory of {owner}, as its {PARTITION_METADATA_FILE} says. If you \
+                 have renamed the directory, give it that name again; otherwise move it away"
             ),
         }),
     }

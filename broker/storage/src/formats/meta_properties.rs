@@ -88,7 +88,7 @@ impl MetaProperties {
         checksum_of(self.lines().as_bytes())
     }
 
-    /// Whether the file is as an earlier version wrote it. Those of other programs stay as they are.
+    /// Whether the file is as an earlier version wrote it, and not another program.
     pub(crate) fn lacks_checksum(&self, file_system: &FileSystem, dir: &Path) -> bool {
         let earlier = format!("#\n{}version=1\n", self.lines());
         file_system.read(&dir.join(FILE)).is_ok_and(|content| content == Some(earlier.into_bytes()))

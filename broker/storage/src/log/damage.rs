@@ -47,6 +47,13 @@ impl fmt::Display for DamagedRange {
     }
 }
 
+/// Where a log would start with the records that it has lost right before its start.
+pub fn start_before_losses(start: i64, missing: &[OffsetRange]) -> i64 {
+    let lower =
+        |start: i64, lost: &OffsetRange| if lost.next == start { lost.first } else { start };
+    missing.iter().rev().fold(start, lower)
+}
+
 /// What a log knows of its damage, besides the findings that each segment keeps.
 #[derive(Debug)]
 pub(crate) struct DamageRecord {
@@ -122,11 +129,18 @@ impl<'a> LogDamage<'a> {
             .is_some_and(|obstacle| obstacle.lost_until.is_some())
     }
 
+    /// Where the last segment ends in which a repair has failed, of those that end by `offset`.
+    pub fn unrepaired_segments_end(&self, offset: i64) -> Option<i64> {
+        let failed = self.ranges().into_iter().filter(|range| range.obstacle.is_some());
+        let segments = failed.filter_map(|range| self.log.segments.find(range.offsets.start));
+        segments.map(|segment| segment.end_offset()).filter(|end| *end <= offset).max()
+    }
+
     pub(crate) fn set_obstacles(&self, obstacles: BTreeMap<i64, Obstacle>) {
         *self.log.damage.obstacles.lock() = obstacles;
     }
 
-    /// The leader epoch of the last batch, if the start has found it nowhere else. No CRC covers it.
+    /// The leader epoch of the last batch, which no CRC covers, if nothing else confirms it.
     pub fn unconfirmed_epoch(&self) -> Option<EpochEntry> {
         let (entry, end) = self.log.damage.doubts.unconfirmed?;
         let offsets = self.log.offsets();

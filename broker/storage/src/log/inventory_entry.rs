@@ -5,6 +5,7 @@ use std::sync::Arc;
 use ottla_common::types::TopicPartition;
 
 use super::Log;
+use super::damage::start_before_losses;
 use crate::dir::inventory::{KnownLog, KnownSegment};
 use crate::segment::Segment;
 
@@ -20,7 +21,8 @@ pub(crate) fn entry_of(log: &Log) -> (&TopicPartition, KnownLog) {
     };
     let known = KnownLog {
         topic_id: log.topic_id().unwrap_or_default(),
-        log_start_offset: offsets.start,
+        // An operator may put back the records that are lost before the start.
+        log_start_offset: start_before_losses(offsets.start, &log.damage().missing_offsets()),
         recovery_point: offsets.recovery_point,
         epochs_checksum: 0,
         segments: segments.iter().zip(ends).map(describe).collect(),

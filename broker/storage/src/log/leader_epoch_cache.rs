@@ -9,7 +9,7 @@ use parking_lot::RwLock;
 use crate::disk::files::{FileSystem, Syncing};
 use crate::error::StorageError;
 use crate::formats::checkpoints::write_epochs;
-use crate::formats::leader_epochs::{EpochEnd, LeaderEpochs};
+use crate::formats::leader_epochs::{EpochEnd, EpochEntry, LeaderEpochs};
 
 #[derive(Debug)]
 pub(crate) struct LeaderEpochCache {
@@ -30,6 +30,10 @@ impl LeaderEpochCache {
 
     pub(crate) fn latest(&self) -> Option<i32> {
         self.epochs.read().latest().map(|entry| entry.leader_epoch)
+    }
+
+    pub(crate) fn latest_entry(&self) -> Option<EpochEntry> {
+        self.epochs.read().latest()
     }
 
     pub(crate) fn epoch_for_offset(&self, offset: i64) -> Option<i32> {

@@ -93,7 +93,11 @@ impl Log {
         if self.is_follower.load(Ordering::Acquire) {
             return RetentionLimits::default();
         }
-        RetentionLimits { unwanted, ..self.retention_limits(is_clock_trusted) }
+        let limits = self.retention_limits(is_clock_trusted);
+        // The age of awaited records is not known, and the followers may have them.
+        let awaited = self.damage().awaited_offsets().first().map(|range| range.first);
+        let needed_from = limits.needed_from.into_iter().chain(awaited).min();
+        RetentionLimits { unwanted, needed_from, ..limits }
     }
 
     /// What these limits would delete. Never waits for an append.

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use ottla_retention::disk::EarlyRoll;
 use tracing::debug;
 
+use super::epoch_note::EpochNote;
 use super::folder::LogFolder;
 use super::leader_epoch_cache::LeaderEpochCache;
 use super::producers::ProducerStateManager;
@@ -39,6 +40,7 @@ pub(crate) struct LogWriter {
     producers: ProducerStateManager,
     early_roll: EarlyRoll,
     start_mark: Arc<StartMark>,
+    epoch_note: EpochNote,
 }
 
 impl LogWriter {
@@ -52,7 +54,16 @@ impl LogWriter {
     ) -> Self {
         let segments = SegmentWriter::new(folder.clone(), segments);
         let (early_roll, start_mark) = (EarlyRoll::default(), Arc::new(start_mark));
-        Self { folder, segments, offsets, epochs, producers, early_roll, start_mark }
+        Self {
+            folder,
+            segments,
+            offsets,
+            epochs,
+            producers,
+            early_roll,
+            start_mark,
+            epoch_note: EpochNote::default(),
+        }
     }
 
     pub(crate) fn producers(&mut self) -> &mut ProducerStateManager {

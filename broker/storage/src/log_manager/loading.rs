@@ -197,8 +197,8 @@ fn load_logs(
     let start_marks = match generation {
         GenerationFile::WithoutChecksum => StartMarks::Outdated,
         GenerationFile::Absent if may_be_kafkas => StartMarks::Outdated,
-        GenerationFile::Absent | GenerationFile::Lost => StartMarks::Optional,
-        GenerationFile::Verified => StartMarks::Required,
+        GenerationFile::Absent => StartMarks::Optional,
+        GenerationFile::Lost | GenerationFile::Verified => StartMarks::Required,
     };
     let options = |topic_partition: &TopicPartition| {
         let options = OpenOptions::new(&checkpoints, topic_partition, now_ms);

@@ -202,6 +202,10 @@ impl Recovery<'_> {
         self.add_missing(doubt)
     }
 
+    pub(super) fn doubt_from(&self, offset: i64) {
+        self.doubted_from.update(|first| Some(first.map_or(offset, |first| first.min(offset))));
+    }
+
     /// Takes the `later` segments out of a log that ends with `last`.
     pub(super) fn end_log_at(
         &self,

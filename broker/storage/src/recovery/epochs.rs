@@ -1,10 +1,11 @@
 //! Works out a log's leader epochs: from their file as far as the inventory vouches for it, and
-//! from the batches behind that. No CRC covers a batch's epoch, so its neighbours have to agree.
+//! from the batches behind that. No CRC covers a batch's epoch, so its neighbours or the
+//! [`epoch_note`](crate::log::epoch_note) have to agree.
 
 use std::sync::Arc;
 
 use ottla_protocol::record_batch::BatchHeader;
-use tracing::{debug, info};
+use tracing::{debug, info, warn};
 
 use super::{Expected, Recovery};
 use crate::error::StorageError;
@@ -93,11 +94,27 @@ impl Recovery<'_> {
         let BatchHeader { partition_leader_epoch: leader_epoch, base_offset, .. } = batch.header;
         let latest = epochs.latest().map(|latest| latest.leader_epoch);
         let known = epochs.epoch_for_offset(base_offset).or(latest).unwrap_or(-1);
+        let is_unchecked = base_offset >= self.epochs_checked_until.get();
+        let noted = self.noted_epoch.filter(|noted| noted.start_offset <= base_offset);
+        let noted = noted.map(|it| it.leader_epoch).filter(|it| is_unchecked && *it >= known);
         // Batches that were converted from old formats have the epoch -1.
-        if leader_epoch == known || leader_epoch == -1 {
+        if leader_epoch == -1 {
             return;
         }
-        if leader_epoch > known && base_offset >= self.epochs_checked_until.get() {
+        if let Some(noted) = noted.filter(|noted| *noted != leader_epoch)
+            && let next = epochs_behind(segment, batch, later).next()
+            && next.is_none_or(|next| next == noted)
+        {
+            let folder = self.folder.display();
+            warn!(%folder, base_offset, leader_epoch, noted, "a batch has a wrong leader epoch");
+            if next.is_none() {
+                // It is one witness against another.
+                self.doubt_from(base_offset);
+            }
+            epochs.assign(noted, base_offset);
+        } else if leader_epoch == known {
+            return;
+        } else if leader_epoch > known && is_unchecked {
             let mut following = epochs_behind(segment, batch, later);
             let next = following.next();
             let is_lower = |epoch| (known.max(0)..leader_epoch).contains(&epoch);
@@ -105,7 +122,7 @@ impl Recovery<'_> {
             if !next.is_some_and(is_lower) || following.next() == Some(leader_epoch) {
                 epochs.assign(leader_epoch, base_offset);
                 let entry = EpochEntry { leader_epoch, start_offset: base_offset };
-                self.unconfirmed_epoch.set(next.is_none().then_some(entry));
+                self.unconfirmed_epoch.set((next.is_none() && noted.is_none()).then_some(entry));
                 return;
             }
         }

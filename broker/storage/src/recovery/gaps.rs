@@ -97,8 +97,10 @@ impl Recovery<'_> {
         let next_base = next.base_offset();
         let is_outdated = |it: &Expected| it.is_outdated(segment, end_offset, next_base);
         if self.is_compacted.get() && self.expected.is_some_and(is_outdated) {
-            warn!(file = %segment.file().path().display(), "a segment is older than its compaction");
-            self.outdated_from.update(|first| first.or(Some(segment.base_offset())));
+            let file = segment.file().path().display();
+            warn!(%file, "a segment is older than its compaction");
+            // It may have values whose tombstones are gone.
+            self.doubt_from(segment.base_offset());
         }
         if end_offset == next_base {
             return Ok(false);

@@ -22,8 +22,8 @@ use crate::segment::batch_scan::{BatchScan, ScanError};
 use crate::segment::damage::Extent;
 
 impl Repair<'_> {
-    /// `parts` are in order, and include all damage of the segment. If the last one has only the
-    /// first offsets of the segment's last batch, a placeholder, the others get a segment of their own.
+    /// `parts` are in order, and include all damage of the segment. The last one may have only the
+    /// first offsets of a placeholder that ends the segment. The others get a segment of their own.
     pub(super) fn rewrite(
         &mut self,
         segment: &Arc<Segment>,

@@ -158,6 +158,44 @@ fn a_log_without_other_replicas_starts_behind_what_it_has_lost() {
 }
 
 #[test]
+fn a_whole_copy_brings_back_the_start_that_a_sole_replica_has_lost() {
+    let site = Site::new(true, |_, _| {});
+    let copy = |from: &str, to: &str| {
+        let mut command = std::process::Command::new("cp");
+        assert!(
+            command.arg("-Rp").args([from, to].map(|it| site.path(it))).status().unwrap().success()
+        );
+    };
+    copy("t-0", "whole");
+    remove_segments(&site.path("t-0"), 0..12);
+    let (manager, log) = site.open();
+    log.damage().skip_lost_start(NOW_MS).unwrap();
+    manager.close(6);
+    std::fs::remove_dir_all(site.path("t-0")).unwrap();
+    copy("whole", "t-0");
+    let (manager, log) = site.open();
+    assert_eq!((offsets_of(&log), manager.problems()), ((0..40).collect(), Vec::new()));
+}
+
+#[test]
+fn a_lost_generation_hides_no_lost_segment() {
+    let site = Site::new(false, |_, _| {});
+    remove_segments(&site.path("t-0"), 0..6);
+    std::fs::remove_file(site.path("directory-generation")).unwrap();
+    assert_eq!(awaited(&site.open().1), [(0, 6)]);
+}
+
+#[test]
+fn retention_by_age_stops_before_awaited_records() {
+    let site = Site::new(true, |_, _| {});
+    remove_segments(&site.path("t-0"), 12..18);
+    let (_manager, log) = site.open();
+    log.damage().await_repair();
+    log.delete_old_segments(NOW_MS + 2 * log.config().retention_ms).unwrap();
+    assert_eq!(log.local_start_offset(), 6);
+}
+
+#[test]
 fn segments_with_each_others_names_are_both_awaited() {
     for is_clean in [true, false] {
         let site = Site::new(is_clean, |_, _| {});
@@ -195,18 +233,65 @@ fn a_damaged_list_of_losses_is_made_again_from_the_placeholders() {
     assert_eq!(missing(&site.open().1), [(12, 18), (40, 40)]);
 }
 
+/// The first 40 records are of epoch 3, and the batches behind them of epoch 7.
+fn in_a_new_epoch(is_clean: bool, batches: i32) -> Site {
+    Site::new(is_clean, |_, log| {
+        for number in 0..batches {
+            append_in(log, idempotent(0, 40 + 2 * number, 2), 7).unwrap();
+        }
+    })
+}
+
 #[test]
 fn only_an_epoch_that_the_last_batch_alone_has_is_unconfirmed() {
-    let unconfirmed = |is_clean, batches: i32| {
-        let site = Site::new(is_clean, |_, log| {
-            for number in 0..batches {
-                append_in(log, idempotent(0, 40 + 2 * number, 2), 4).unwrap();
-            }
-        });
-        site.open().1.damage().unconfirmed_epoch()
+    let unconfirmed = |is_clean, batches, has_note: bool| {
+        let site = in_a_new_epoch(is_clean, batches);
+        if !has_note {
+            std::fs::remove_file(site.path("t-0/latest-leader-epoch")).unwrap();
+        }
+        let (_manager, log) = site.open();
+        assert_eq!(missing(&log), []);
+        log.damage().unconfirmed_epoch()
     };
-    assert_eq!(unconfirmed(false, 1), Some(EpochEntry { leader_epoch: 4, start_offset: 40 }));
-    assert_eq!([unconfirmed(false, 0), unconfirmed(false, 2), unconfirmed(true, 1)], [None; 3]);
+    let lone = EpochEntry { leader_epoch: 7, start_offset: 40 };
+    assert_eq!(unconfirmed(false, 1, false), Some(lone));
+    for (is_clean, batches, has_note) in
+        [(false, 0, false), (false, 2, false), (true, 1, false), (false, 1, true)]
+    {
+        assert_eq!(unconfirmed(is_clean, batches, has_note), None);
+    }
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn the_note_corrects_any_epoch_in_the_first_batch_of_an_epoch() {
+    for (batches, doubts) in [(1, vec![(40, 40)]), (2, Vec::new())] {
+        for flipped in [2, 3, 5, 15] {
+            let site = in_a_new_epoch(false, batches);
+            let path = site.path(&in_log(36, "log"));
+            let mut bytes = std::fs::read(&path).unwrap();
+            bytes[2 * idempotent(0, 0, 2).len() + 15] = flipped;
+            std::fs::write(path, bytes).unwrap();
+            let (_manager, log) = site.open();
+            let epochs = [39, 40].map(|offset| log.leader_epoch_for_offset(offset));
+            assert_eq!((epochs, missing(&log)), ([Some(3), Some(7)], doubts.clone()), "{flipped}");
+            assert!(log.damage().is_suspect());
+        }
+    }
+}
+
+#[test]
+fn a_note_from_before_a_power_cut_corrects_nothing() {
+    let fixture = fixture();
+    super::recovery::filled(&fixture);
+    let note = fixture.path("latest-leader-epoch");
+    let older = std::fs::read(&note).unwrap();
+    append_in(&fixture.open(), idempotent(0, 40, 2), 9).unwrap();
+    std::fs::write(note, older).unwrap();
+    for is_same_boot in [false, true] {
+        let log = fixture.try_open(OpenOptions { is_same_boot, ..crashed(0) }).unwrap();
+        assert_eq!((log.latest_leader_epoch(), missing(&log)), (Some(9), Vec::new()));
+    }
 }
 
 #[test]

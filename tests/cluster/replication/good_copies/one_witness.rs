@@ -2,6 +2,7 @@
 
 use std::os::unix::fs::FileExt;
 
+use ottla_common::types::{BrokerId, TopicPartition};
 use ottla_protocol::record_batch::batches;
 
 use super::*;
@@ -10,12 +11,14 @@ fn remove(brokers: &Brokers, id: i32, name: &str) {
     std::fs::remove_file(brokers.folder(id).join("0").join(name)).unwrap();
 }
 
-/// Leaves the files of a stopped broker as a crash before its first checkpoint does.
+/// Leaves the files of a stopped broker as a power cut before its first checkpoint does.
 fn forget_checkpoints(brokers: &Brokers, id: i32) {
     for name in [".kafka_cleanshutdown", "segment-inventory", "recovery-point-offset-checkpoint"] {
         remove(brokers, id, name);
     }
-    remove(brokers, id, &format!("{TOPIC}-0/leader-epoch-checkpoint"));
+    for name in ["leader-epoch-checkpoint", "latest-leader-epoch"] {
+        remove(brokers, id, &format!("{TOPIC}-0/{name}"));
+    }
 }
 
 fn remove_segment(brokers: &Brokers, id: i32, number: usize) {
@@ -123,4 +126,20 @@ async fn a_damaged_generation_of_the_last_member_says_nothing_about_the_cluster(
         assert!(!brokers.broker(1).parts().image.load().flaws.affect_all(), "retention is paused");
         brokers.stop().await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reassignment_keeps_the_replica_that_a_gap_is_filled_from() {
+    let mut brokers = start(2, "1").await;
+    produce(&brokers, 150).await;
+    let whole = bytes(&folder(&brokers, 2));
+    brokers.stop_broker(1).await.unwrap();
+    remove_segment(&brokers, 1, 0);
+    let admin = Admin::new(connect(&brokers).await);
+    let moves = [(TopicPartition::new(TOPIC, 0), Some(vec![BrokerId(1)]))].into();
+    admin.alter_partition_reassignments(&moves).await.unwrap().remove(0).1.unwrap();
+    brokers.start_broker(1).await.unwrap();
+    until(|| !folder(&brokers, 2).exists(), "broker 2 has dropped its replica").await;
+    assert!(bytes(&folder(&brokers, 1)) == whole);
+    brokers.stop().await;
 }

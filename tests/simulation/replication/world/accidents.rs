@@ -5,13 +5,9 @@
 //! Each record is a batch. Nothing deletes records on purpose, so a log's start moves only if the
 //! log loses everything, or by mistake.
 //!
-//! These flips are left out, because the product does not recover from them:
-//! - To an epoch from the previous batch's up to the partition's. The start believes it, and the
-//!   replica may then keep records that diverge from its leader's, or cut a committed one.
-//! - To a lower epoch, in the first batch of an epoch. The repair asks for the previous epoch's
-//!   record at that offset, which a deposed leader may have.
-//! - In a committed batch of the last member, if another replica has it. That replica would have to
-//!   cut the batch, and refuses to follow.
+//! After a crash of the process alone, the log's note of its latest epoch shows every flip. Without
+//! that note, only an epoch that the partition has not reached is simulated: the start believes any
+//! other. The last member then believes that one too, so it gets no such flip in a committed batch.
 
 use std::ops::Range;
 
@@ -86,21 +82,24 @@ impl ReplicationWorld {
         let offset = log.records.len() - 1;
         let (before, written) = (log.records[offset - 1].epoch, log.records[offset].epoch);
         let current = self.tree.state.leader_epoch;
-        let epoch = [before - 1, current + 1, current + 256][self.rng.usize(..3)];
-        // The product does not recover from these: see the head of this file.
-        let hides_epoch = epoch < before && written != before;
-        let is_disputed = !self.has_other_member(id)
+        let has_note = self.rng.bool();
+        let lowest = if has_note { before - 1 } else { current + 1 };
+        let epoch = [self.rng.i32(lowest..=current + 1), current + 256][self.rng.usize(..2)];
+        let is_disputed = !has_note
+            && !self.has_other_member(id)
             && offset < self.seen.len()
             && self.has_other_copy(at, offset);
-        if hides_epoch || is_disputed || !self.may_lose(at, offset) {
+        if epoch == written || is_disputed || !self.may_lose(at, offset) {
             return;
         }
         self.note_victim(at);
+        let is_noticed = has_note && !self.has_bug(ReplicationBug::EpochNoteIsIgnored);
         let log = &mut self.brokers[at].log;
-        log.records[offset].epoch = epoch.max(before);
-        if epoch < before {
-            // The start ignores it, and awaits the repair of the batch.
-            log.mark(offset..offset + 1, Damage::Placeholder { first: offset });
+        if is_noticed {
+            // The start takes the noted epoch, and doubts the log from this batch on.
+            log.note_missing(offset..offset);
+        } else {
+            log.records[offset].epoch = epoch.max(before);
         }
         self.trace(|| format!("{id} has epoch {epoch} for {written} at {offset}, after {before}"));
     }

@@ -5,7 +5,7 @@
 use std::borrow::Cow;
 
 use ottla_broker::replication::rules::refetch::{Refetch, ReplicaLosses, must_leave_elr, refetch};
-use ottla_broker::replication::rules::witnesses::is_false_epoch;
+use ottla_broker::replication::rules::witnesses::{is_false_epoch, is_spare_copy};
 
 use super::*;
 
@@ -22,7 +22,7 @@ impl ReplicationWorld {
         let is_lone = matches!(log.records[..], [.., before, last] if before.epoch != last.epoch);
         log.is_epoch_unconfirmed = is_lone;
         let is_false = is_lone
-            && is_false_epoch(log.last_epoch(), state, false)
+            && (is_false_epoch(log.last_epoch(), state, false) || is_spare_copy(id, state, false))
             && self.bug != Some(ReplicationBug::LoneEpochIsBelieved);
         let first_missing = log.missing.first().map(|range| range.first);
         if let Some(offset) = first_missing.or(is_false.then(|| log.end() - 1))

@@ -18,7 +18,7 @@ use crate::peers::Peers;
 use crate::replication::background::epochs_request::EpochsRequest;
 use crate::replication::rules::ownership::{Ownership, ownership};
 use crate::replication::rules::repair::{epochs_in_gap, sources};
-use crate::replication::rules::witnesses::is_false_epoch;
+use crate::replication::rules::witnesses::{is_false_epoch, is_spare_copy};
 
 /// Learns the leader epochs of gaps from other replicas, so that the gaps are repaired like damaged
 /// batches, and the records behind them stay.
@@ -63,7 +63,7 @@ pub(super) async fn await_gaps(kept: &KeptLogs, image: &MetadataImage, peers: &P
         manager.write_checkpoints();
         for (log, gap) in learned {
             if let Err(error) = log.damage().await_gap(gap) {
-                error!(partition = %log.topic_partition(), %error, "cannot note a gap for its repair");
+                error!(partition = %log.topic_partition(), %error, "cannot await a repair");
             }
         }
     };
@@ -72,7 +72,7 @@ pub(super) async fn await_gaps(kept: &KeptLogs, image: &MetadataImage, peers: &P
 
 impl Resignation {
     /// Truncates logs with missing records, if another replica has them, so that they are fetched
-    /// again. Empties compacted ones: the others may have dropped the tombstones of keys before the gap.
+    /// again. Empties compacted ones: the others may have dropped the tombstones of their keys.
     pub(super) async fn refetch_missing(
         &self,
         kept: &KeptLogs,
@@ -143,7 +143,7 @@ impl Resignation {
         Ok(())
     }
 
-    /// Leaves the ISRs of logs whose last batch has a false leader epoch, and cuts that batch.
+    /// Leaves the ISRs of logs whose last batch may have a false leader epoch, and cuts that batch.
     /// Returns those logs.
     pub(super) async fn refetch_false_epochs(
         &self,
@@ -160,9 +160,11 @@ impl Resignation {
             // A state that is missing from the tree has no epoch to compare with.
             let state = state.filter(|state| state.state_mzxid != Zxid(0));
             let owner = ownership(image, self.broker_id, name, found.topic_id);
-            if !state.is_some_and(|state| is_false_epoch(leader_epoch, state, is_tree_old))
-                || owner != Ownership::Assigned
-            {
+            let is_dropped = |state| {
+                is_false_epoch(leader_epoch, state, is_tree_old)
+                    || is_spare_copy(self.broker_id, state, is_tree_old)
+            };
+            if !state.is_some_and(is_dropped) || owner != Ownership::Assigned {
                 continue;
             }
             self.leave_one(name.clone(), LastMember::GivesWay).await?;
@@ -171,7 +173,7 @@ impl Resignation {
             }
             warn!(
                 partition = %name, leader_epoch, offset = start_offset,
-                "the last batch has a leader epoch that the partition has not reached: fetching it again"
+                "nothing confirms the leader epoch of the last batch: fetching it again"
             );
             let log = found.log.clone();
             // An earlier cut may have taken the batch.

@@ -16,6 +16,7 @@ use super::super::producers::marker::{Marker, find_marker};
 use super::super::producers::{AppendChecks, ProducerBatch};
 use super::LogWriter;
 use crate::error::{AppendError, StorageError};
+use crate::formats::leader_epochs::EpochEntry;
 use crate::log_config::LogConfig;
 use crate::segment::Segment;
 
@@ -266,6 +267,7 @@ impl LogWriter {
         let headers: Vec<BatchHeader> = placed.iter().map(|batch| batch.header).collect();
         let active = self.segments.list().active();
         let segment = self.segment_for(&headers, config, now_ms)?;
+        self.note_epoch(&headers);
         let mut buffers: Vec<IoSlice<'_>> = placed.iter().flat_map(PlacedBatch::buffers).collect();
         let appended = segment.append(&headers, &mut buffers, config.index_interval_bytes);
         appended.map_err(|failure| {
@@ -299,6 +301,17 @@ impl LogWriter {
             duplicate: false,
             flush_due: has_rolled || offsets.end - offsets.flushed >= config.flush_messages,
         })
+    }
+
+    /// Notes the epoch of the last of these batches, which are about to be written.
+    fn note_epoch(&mut self, headers: &[BatchHeader]) {
+        let leader_epoch = headers.last().map_or(-1, |last| last.partition_leader_epoch);
+        let of_epoch =
+            headers.iter().rev().take_while(|it| it.partition_leader_epoch == leader_epoch);
+        let Some(first) = of_epoch.last().filter(|_| leader_epoch >= 0) else { return };
+        let known = self.epochs.latest_entry().filter(|known| known.leader_epoch == leader_epoch);
+        let entry = known.unwrap_or(EpochEntry { leader_epoch, start_offset: first.base_offset });
+        self.epoch_note.write(self.folder.file_system(), self.folder.path(), entry);
     }
 
     /// The segment for these batches: the active one, or a new one.
