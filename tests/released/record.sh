@@ -7,7 +7,8 @@ set -euo pipefail
 ottla=$(realpath "$1") archive=$(realpath "$(dirname "$0")")/$2.tar.zst
 work=$(mktemp -d)
 trap 'kill -9 "$server" 2>/dev/null || true; rm -rf "$work"' EXIT
-"$ottla" dev --json --dir "$work/data" --port 0 --coordinator-port 0 >"$work/ready" 2>"$work/log" &
+"$ottla" dev --json --dir "$work/data" --port 0 --coordinator-port 0 \
+    --config log.retention.check.interval.ms=100 >"$work/ready" 2>"$work/log" &
 server=$!
 until [ -s "$work/ready" ]; do kill -0 "$server"; sleep 0.1; done
 export OTTLA_BOOTSTRAP_SERVER OTTLA_COORDINATORS
@@ -21,6 +22,11 @@ for codec in none gzip snappy lz4 zstd; do
         "$ottla" produce sales --key-separator '|' --compression "$codec" --header "codec=$codec"
 done
 for i in $(seq 100); do echo "item-$((i % 10))|$i"; done | "$ottla" produce prices --key-separator '|'
+"$ottla" topics create trimmed --partitions 1
+seq 3 | "$ottla" produce trimmed
+"$ottla" topics trim trimmed --before end --yes
+while [ -e "$work/data/broker-1/trimmed-0/00000000000000000000.log" ]; do sleep 0.1; done
+echo kept | "$ottla" produce trimmed
 "$ottla" consume sales --group accounts --protocol classic --from-beginning --max-records 50 >"$work/read"
 "$ottla" consume sales --group reports --protocol consumer --from-beginning --max-records 70 >"$work/read"
 "$ottla" quotas set --client-id till producer_byte_rate=1000000

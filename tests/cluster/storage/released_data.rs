@@ -59,6 +59,7 @@ fn check(archive: &Path) {
     let file = std::fs::File::open(archive).unwrap();
     tar::Archive::new(zstd::Decoder::new(file).unwrap()).unpack(dir.path()).unwrap();
     let has_schemas = dir.path().join("data/broker-1/_schemas-0").exists();
+    let has_trimmed = dir.path().join("data/broker-1/trimmed-0").exists();
     let cluster = DevProcess::start(&dir.path().join("data"), &[]).unwrap();
     let opened = Opened { cluster };
 
@@ -80,6 +81,14 @@ fn check(archive: &Path) {
     let config = opened.ottla(&["configs", "describe", "topic", "sales"]);
     assert!(config.contains("retention.ms") && config.contains("-1"), "{config}");
     assert_eq!(opened.ottla(&["coordinator", "get", "/shop"]).trim(), "open");
+
+    if has_trimmed {
+        assert_eq!(opened.records("trimmed"), [(String::new(), "kept".to_owned())]);
+    }
+    for log in std::fs::read_dir(dir.path().join("data/broker-1")).unwrap() {
+        let missing = log.unwrap().path().join("missing-offsets");
+        assert!(!missing.exists(), "{}", missing.display());
+    }
 
     if has_schemas {
         let get = |path| opened.registry(Method::GET, path, "");
