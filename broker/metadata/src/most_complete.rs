@@ -54,11 +54,14 @@ pub fn compare_logs(
         let log = image.reported_log(*broker, topic.id, number)?;
         (is_live(*broker) && log.leader_epoch == partition.leader_epoch).then_some((*broker, log))
     };
-    let reports: Vec<Entry> = partition.replicas.iter().filter_map(report).collect();
+    let mut reports: Vec<Entry> = partition.replicas.iter().filter_map(report).collect();
+    // A log that awaits a repair leads only if no other is as complete.
+    reports
+        .sort_by_key(|(broker, _)| image.impairments_of(*broker, topic.id, number).is_unreadable);
     Some(compare(partition, &reports, is_live))
 }
 
-/// `reports` are in the order of the replicas.
+/// `reports` are in the order of preference.
 fn compare(
     partition: &PartitionImage,
     reports: &[Entry],

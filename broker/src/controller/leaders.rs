@@ -97,9 +97,12 @@ impl PartitionScan<'_> {
             // A damaged replica is in sync too, and may need the one that goes for its repair.
             let is_damaged =
                 |id: &BrokerId| self.image.impairments_of(*id, topic.id, number).is_unreadable;
-            let can_repair = |id: &BrokerId| self.image.brokers.contains_key(id) && !is_damaged(id);
+            let is_whole = |id: &BrokerId| {
+                partition.isr.contains(id) && self.image.brokers.contains_key(id) && !is_damaged(id)
+            };
             if assignment.replicas.iter().any(is_damaged)
-                && partition.removing.iter().any(can_repair)
+                && !assignment.replicas.iter().any(is_whole)
+                && partition.removing.iter().any(is_whole)
             {
                 continue;
             }

@@ -85,11 +85,12 @@ pub(super) fn open_in(
     // A folder that is gone takes everything with it; the recovery point tells how much.
     let expected = expected.filter(|_| !is_new);
     let options = expected.as_ref().map_or(options, |expected| expected.complete(options));
-    let may_be_outdated = !options.is_same_boot || options.start_marks == StartMarks::Outdated;
-    let noted_epoch = if is_new || options.was_clean {
+    // After a clean stop the note is not needed, and the next append replaces it.
+    let is_from_other_version = options.start_marks == StartMarks::Outdated;
+    let noted_epoch = if is_new || options.was_clean && !is_from_other_version {
         None
     } else {
-        epoch_note::take(file_system, &folder, may_be_outdated)?
+        epoch_note::take(file_system, &folder, is_from_other_version || !options.is_same_boot)?
     };
     let recover = |options| {
         let recovery = Recovery {

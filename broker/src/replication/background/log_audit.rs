@@ -162,7 +162,7 @@ impl LogAudit {
             }
             return None;
         }
-        let end = log.damage().first_lost_offset().is_none().then(|| position_of(&log));
+        let end = log.damage().missing_offsets().is_empty().then(|| position_of(&log));
         let directory = at_start.and_then(|found| found.directory);
         let has_no_members = state.isr.is_empty() && state.elr.is_empty();
         has_no_members.then(|| Correction::reclaim(name, topic.czxid, directory, end))
@@ -257,7 +257,7 @@ impl LogAudit {
                 .end_offset_for_leader_epoch(end.epoch - 1)
                 .map_or(0, |before| before.end_offset),
             history: at_start.map_or(LogHistory::Running, |found| found.history),
-            lost_from: log.damage().first_lost_offset(),
+            lost_from: log.damage().missing_offsets().first().map(|range| range.first),
             is_epoch_unconfirmed: log.damage().unconfirmed_epoch().is_some(),
         })
     }

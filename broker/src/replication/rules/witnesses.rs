@@ -15,8 +15,8 @@ pub fn is_false_epoch(unconfirmed_epoch: i32, state: &PartitionImage, is_tree_ol
     unconfirmed_epoch > state.leader_epoch && !is_tree_old && state.replicas.len() > 1
 }
 
-/// Whether a start drops such a batch whatever its epoch is, because nothing relies on this copy. A
-/// false epoch could hide that the leader has another batch there.
+/// Whether a start may drop such a batch whatever its epoch is, because nothing relies on this
+/// copy. A false epoch could hide that the leader has another batch there.
 pub fn is_spare_copy(broker_id: BrokerId, state: &PartitionImage, is_tree_old: bool) -> bool {
     let is_member = state.isr.contains(&broker_id) || state.elr.contains(&broker_id);
     state.leader.is_some() && !is_member && !is_tree_old

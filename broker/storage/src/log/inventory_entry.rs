@@ -19,10 +19,13 @@ pub(crate) fn entry_of(log: &Log) -> (&TopicPartition, KnownLog) {
         size: segment.size(),
         fingerprint: segment.fingerprint(),
     };
+    // An operator may put back the segments that are lost before the first one.
+    let is_at_first = segments.first().is_some_and(|first| first.base_offset() == offsets.start);
+    let lost = if is_at_first { log.damage().missing_offsets() } else { Vec::new() };
+    let log_start_offset = start_before_losses(offsets.start, &lost);
     let known = KnownLog {
         topic_id: log.topic_id().unwrap_or_default(),
-        // An operator may put back the records that are lost before the start.
-        log_start_offset: start_before_losses(offsets.start, &log.damage().missing_offsets()),
+        log_start_offset,
         recovery_point: offsets.recovery_point,
         epochs_checksum: 0,
         segments: segments.iter().zip(ends).map(describe).collect(),

@@ -160,9 +160,11 @@ impl Resignation {
             // A state that is missing from the tree has no epoch to compare with.
             let state = state.filter(|state| state.state_mzxid != Zxid(0));
             let owner = ownership(image, self.broker_id, name, found.topic_id);
+            // The leader has no other batch in the place of a committed one.
+            let may_diverge = start_offset >= found.log.high_watermark();
             let is_dropped = |state| {
                 is_false_epoch(leader_epoch, state, is_tree_old)
-                    || is_spare_copy(self.broker_id, state, is_tree_old)
+                    || may_diverge && is_spare_copy(self.broker_id, state, is_tree_old)
             };
             if !state.is_some_and(is_dropped) || owner != Ownership::Assigned {
                 continue;

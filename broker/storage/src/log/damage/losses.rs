@@ -72,11 +72,6 @@ impl LogDamage<'_> {
         if self.is_awaiting_repair() { ranges.missing.clone() } else { ranges.all() }
     }
 
-    /// The first offset that is missing or awaited.
-    pub fn first_lost_offset(&self) -> Option<i64> {
-        self.losses().ranges.lock().all().first().map(|range| range.first)
-    }
-
     /// Whether the log has lost all records that it once had, and has no new ones.
     pub fn has_lost_all(&self) -> bool {
         let (missing, offsets) = (self.missing_offsets(), self.log.offsets());
