@@ -11,6 +11,7 @@ from pathlib import Path
 from servers import Process
 
 META_PROPERTIES = "meta.properties"
+MOVE_AWAY = "move (it|the partition's directory) away"
 
 
 def after_refused_start(broker: Process, printed: str, damaged: list[Path]) -> str | None:
@@ -24,7 +25,7 @@ def after_refused_start(broker: Process, printed: str, damaged: list[Path]) -> s
 
 def after_refused_log(broker: Process, printed: str, damaged: list[Path]) -> str | None:
     folders = {file.parent for file in damaged} - {Path(broker.folder)}
-    refused = [folder for folder in folders if re.search(rf"ERROR .*{re.escape(str(folder))}[:/].*move it away", printed)]
+    refused = [folder for folder in folders if re.search(rf"ERROR .*{re.escape(str(folder))}[:/].*{MOVE_AWAY}", printed)]
     # Only a broker that has opened all its logs has named all that it refuses.
     if not refused or " listens on " not in printed:
         return None
