@@ -56,6 +56,7 @@ pub(crate) fn storage_error_code(error: &StorageError) -> ErrorCode {
     match error {
         StorageError::Io { .. }
         | StorageError::DirectoryOffline { .. }
+        | StorageError::Unreadable(_)
         | StorageError::Corrupt { .. }
         | StorageError::Kept { .. }
         | StorageError::Locked { .. }

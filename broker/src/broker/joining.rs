@@ -198,6 +198,7 @@ pub(crate) fn take_up_duties(
     background.spawn(Arc::new(repairs).run());
     let scrubber = Scrubber {
         logs: parts.replicas.logs().clone(),
+        peers: parts.peers.for_purpose(Purpose::Repairs),
         requested: parts.scrubs.clone(),
         dynamic: parts.dynamic.clone(),
         image: parts.image.clone(),

@@ -5,6 +5,7 @@ mod bucket;
 mod catch_up;
 mod copy;
 mod epochs;
+mod hash;
 mod history;
 mod holds;
 mod lag;
@@ -38,6 +39,7 @@ pub(super) fn describe_cluster(context: Context, request: DescribeClusterRequest
         Some(OwnRequest::Ping) => ping::handle(&context),
         Some(OwnRequest::Copy) => copy::handle(context, &request),
         Some(OwnRequest::Epochs) => epochs::handle(&context, &request),
+        Some(OwnRequest::Hash) => hash::handle(context, &request),
         Some(OwnRequest::Scrub) => scrub::handle(&context, &request),
         Some(OwnRequest::Moves) => moves::handle(context, &request),
         Some(OwnRequest::Lag) => lag::handle(context, &request),

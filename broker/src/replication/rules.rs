@@ -13,6 +13,7 @@
 //! - `ownership` decides whether a log may be given up.
 //! - [`read_replica`] sends consumers to a follower in their rack.
 
+pub mod comparison;
 pub mod conditions;
 pub mod divergence;
 pub(crate) mod high_watermark;

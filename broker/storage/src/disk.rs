@@ -3,6 +3,7 @@
 
 pub mod activity;
 pub(crate) mod background;
+pub(crate) mod bad_blocks;
 pub mod client_delay;
 pub mod device;
 pub mod discard;
@@ -15,6 +16,7 @@ pub mod page_cache;
 pub(crate) mod parallel;
 pub mod probation;
 pub(crate) mod reserve;
+pub(crate) mod stamp;
 pub mod sync_times;
 pub(crate) mod trash;
 pub(crate) mod volume;

@@ -15,6 +15,10 @@ pub enum StorageError {
         path: PathBuf,
         source: io::Error,
     },
+    /// A file has a bad block, is too short, or is gone. That is damage of this file, and its
+    /// directory stays online.
+    #[error(transparent)]
+    Unreadable(UnreadableFile),
     /// An earlier failure took the directory offline. Nothing in it is read or written until the
     /// broker restarts.
     #[error("log directory {} is offline: {reason}", path.display())]
@@ -59,7 +63,10 @@ pub enum StorageError {
 impl StorageError {
     /// For `map_err`: `map_err(StorageError::io("open", &path))`.
     pub fn io(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {
-        move |source| Self::Io { action, path: path.to_owned(), source }
+        move |source| match source.downcast() {
+            Ok(file) => Self::Unreadable(file),
+            Err(source) => Self::Io { action, path: path.to_owned(), source },
+        }
     }
 
     /// Whether the error is a shortage of space or file handles. It is temporary and damages no
@@ -82,6 +89,26 @@ impl StorageError {
     pub fn is_too_many_open(&self) -> bool {
         matches!(self, Self::Io { source, .. } if is_too_many_open(source))
     }
+}
+
+/// Travels inside an [`io::Error`] until [`StorageError::io`] takes it out.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot read {}: {cause}", path.display())]
+pub struct UnreadableFile {
+    pub path: PathBuf,
+    pub cause: io::Error,
+}
+
+impl UnreadableFile {
+    pub(crate) fn within(error: &io::Error) -> Option<&Self> {
+        error.get_ref()?.downcast_ref()
+    }
+}
+
+/// Bad sectors and the checksums of Btrfs and ZFS give EIO. Direct reads also pass on the block
+/// layer's codes for a medium error and a failed integrity check.
+pub(super) fn is_bad_block(error: &io::Error) -> bool {
+    matches!(Errno::from_io_error(error), Some(Errno::IO | Errno::NODATA | Errno::ILSEQ))
 }
 
 pub(super) fn is_shortage(error: &io::Error) -> bool {

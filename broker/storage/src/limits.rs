@@ -1,5 +1,7 @@
 //! The limits of storage that are not configuration keys.
 
+use std::time::Duration;
+
 /// Log files that stay open without recent use.
 pub(crate) const IDLE_FILES_MAX: usize = 16 * 1024;
 
@@ -14,6 +16,19 @@ const _: () = assert!(LOG_FILES_DIVISOR < IDLE_FILES_DIVISOR);
 /// Reads that wait for one log directory's disk at once, each on a thread. Enough to keep a disk
 /// busy; a stalled one leaves threads for the others.
 pub(crate) const DISK_READS_MAX: usize = 32;
+
+/// A disk fails widely if it has bad blocks in more files than this within [`BAD_FILES_PERIOD`].
+/// Single bad sectors stay far below that, and a dead disk must not have all its files rewritten.
+pub(crate) const BAD_FILES_MAX: usize = 10;
+pub(crate) const BAD_FILES_PERIOD: Duration = Duration::from_secs(10 * 60);
+
+/// Records count as fresh for at least this long after their append, and at most twice as long.
+/// Consumers that keep up read only those, and get large reads without a copy.
+pub(crate) const FRESH_MS: i64 = 60_000;
+
+/// The bytes that a scrub compares with another replica at once. That one reads them without a
+/// pause, on a connection that repairs share.
+pub(crate) const COMPARED_BYTES: u64 = 4 << 20;
 
 /// Replicas for which a log directory has been chosen before they exist here.
 pub(crate) const PREFERRED_DIRECTORIES_MAX: usize = 100_000;

@@ -83,7 +83,7 @@ pub use producers::ProducerDescription;
 use producers::verification::{FirstWrite, PlannedWrite};
 use producers::{ProducerStateManager, UnstableTransactions};
 pub use reader::AbortedTransaction;
-use reader::{CommittedRead, LogRead, LogReadError, LogReadRequest};
+use reader::{CommittedRead, LogRead, LogReadError, LogReadRequest, Verifying};
 use segments::SegmentList;
 use start_mark::StartMark;
 pub use sync::FlushListener;
@@ -330,15 +330,24 @@ impl Log {
 
     /// Copies a region that [`Log::read`] has found, or a part of it.
     pub fn copy_region(&self, region: &FileRegion) -> Result<Bytes, StorageError> {
-        reader::read_region(region).map_err(|error| self.read_failed(error))
+        reader::read_region(region).map_err(|error| self.read_failed(region, error))
     }
 
     /// Makes sure that a region is in the page cache, from which it can be sent without a wait.
     pub fn cache_region(&self, region: &FileRegion) -> Result<(), StorageError> {
-        page_cache::load(region).map_err(|error| self.read_failed(error))
+        page_cache::load(region).map_err(|error| self.read_failed(region, error))
     }
 
-    fn read_failed(&self, error: std::io::Error) -> StorageError {
+    fn read_failed(&self, region: &FileRegion, mut error: std::io::Error) -> StorageError {
+        if error.kind() != std::io::ErrorKind::WouldBlock {
+            let segments = self.segments.load();
+            let Some(segment) = segments.iter().find(|it| it.file().is_open_as(&region.file)) else {
+                let what = format!("a segment that has left the log cannot be read: {error}");
+                let path = self.folder().to_owned();
+                return self.folder.read_failed(StorageError::Corrupt { path, what });
+            };
+            error = segment.file().read_failed(error);
+        }
         self.folder.read_failed(StorageError::io("read", self.folder())(error))
     }
 
@@ -365,7 +374,9 @@ impl Log {
     ) -> Result<LogRead, LogReadError> {
         let upper_bound = request.upper_bound.min(self.damage().repaired_until(request.offset)?);
         let request = LogReadRequest { upper_bound, ..request };
-        let read = reader::read(segments, &|| self.epochs().epochs(), log_start_offset, request);
+        let (epochs, before) = (|| self.epochs().epochs(), self.damage().verified_before());
+        let read = reader::read(segments, Verifying { before, epochs: &epochs }, request);
+        let read = read.map(|read| LogRead { log_start_offset, ..read });
         read.map_err(|error| LogReadError::Storage(self.folder.read_failed(error)))
     }
 

@@ -17,7 +17,7 @@ mod problems;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI64, Ordering};
 
 use loading::LoadedDir;
 use online_logs::OnlineLogs;
@@ -85,7 +85,6 @@ pub struct LogManager {
     /// Periodic work that failed the last time.
     background: Problems,
     producer_id_expiration_ms: AtomicI64,
-    verifies_cold_reads: AtomicBool,
     listener: RwLock<Option<FailureListener>>,
     #[cfg(test)]
     was_clean_start: bool,
@@ -95,6 +94,8 @@ pub struct LogManager {
     last_retention_ms: AtomicI64,
     /// Wall time at which housekeeping last expired producers.
     last_expiry_ms: AtomicI64,
+    /// Wall time at which housekeeping last aged the fresh records.
+    last_ageing_ms: AtomicI64,
 }
 
 impl LogManager {
@@ -142,12 +143,12 @@ impl LogManager {
             cleaner: Mutex::new(None),
             background: Problems::default(),
             producer_id_expiration_ms,
-            verifies_cold_reads: AtomicBool::new(false),
             listener: RwLock::new(None),
             #[cfg(test)]
             was_clean_start,
             lacks_directory,
             last_retention_ms: AtomicI64::new(now_ms),
+            last_ageing_ms: AtomicI64::new(now_ms),
             last_expiry_ms: AtomicI64::new(now_ms),
         });
         for dir in &manager.dirs {
@@ -218,11 +219,7 @@ impl LogManager {
 
     /// Sets `log.verify.cold.reads`.
     pub fn set_verify_cold_reads(&self, verifies: bool) {
-        self.verifies_cold_reads.store(verifies, Ordering::Relaxed);
-    }
-
-    pub fn verifies_cold_reads(&self) -> bool {
-        self.verifies_cold_reads.load(Ordering::Relaxed)
+        self.dirs.iter().for_each(|dir| dir.set_verify_cold_reads(verifies));
     }
 
     /// Whether the last run closed every directory cleanly.

@@ -13,6 +13,7 @@ mod gaps;
 mod indexes;
 mod invalid_bytes;
 mod unchecked;
+mod unreadable;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -23,7 +24,7 @@ use expected::Expected;
 use ottla_common::types::{TopicId, TopicPartition};
 use tracing::warn;
 
-use super::error::StorageError;
+use super::error::{StorageError, is_bad_block};
 use super::log::{LoadedLog, Log};
 use super::log_config::LogConfig;
 use super::offsets::LogOffsets;
@@ -118,12 +119,23 @@ pub(super) fn open_in(
         };
         recovery.run(is_new)
     };
-    let recovered = match recover(options) {
-        Err(error @ StorageError::Corrupt { .. }) => {
-            warn!(%error, "a log is damaged: reading all of it, to keep what is intact");
-            recover(options.distrusting())?
+    let (mut options, mut salvaged) = (options, BTreeSet::new());
+    let recovered = loop {
+        match recover(options) {
+            Err(StorageError::Unreadable(file))
+                if is_bad_block(&file.cause) && salvaged.insert(file.path.clone()) =>
+            {
+                let topic_id = if let Content::Found(id) = stored_id { Some(id) } else { None };
+                let discard = |reason| Discard::new(dir.trash(), &topic_partition, topic_id, reason);
+                let has_lost_end = unreadable::salvage(file_system, &file.path, &discard)?;
+                options.may_lack_end |= has_lost_end && !options.was_clean;
+            }
+            Err(error @ StorageError::Corrupt { .. }) if !options.is_distrusting => {
+                warn!(%error, "a log is damaged: reading all of it, to keep what is intact");
+                options = options.distrusting();
+            }
+            recovered => break recovered?,
         }
-        recovered => recovered?,
     };
     let Recovered { topic_id, has_new_files, log } = recovered;
     let folder = LogFolder::new(topic_partition, dir.clone(), folder, topic_id, has_new_files);
@@ -210,7 +222,7 @@ impl Recovery<'_> {
         // A truncation into damage was interrupted before it wrote the placeholders.
         let lacks_placeholder =
             self.repairable.borrow().iter().any(|range| (range.first..range.next).contains(&end));
-        if self.options.is_journal_damaged || lacks_placeholder || self.has_lost_ranges.get() {
+        if self.options.may_lack_end || lacks_placeholder || self.has_lost_ranges.get() {
             self.note_doubtful_end(end)?;
         }
         let has_new_files = is_new || segments.is_empty() || may_be_unsynced;
@@ -247,7 +259,7 @@ impl Recovery<'_> {
             epochs,
             epochs_are_dirty,
             offsets,
-            damage: DamageRecord::new(missing, self.repairable.take(), doubts),
+            damage: DamageRecord::new(missing, self.repairable.take(), doubts, end),
             start_mark,
         };
         Ok(Recovered { topic_id: self.load_topic_id(start == end)?, has_new_files, log })
@@ -376,10 +388,18 @@ impl Recovery<'_> {
 
     fn open_segments(&self, contents: &FolderContents) -> Result<Vec<Arc<Segment>>, StorageError> {
         let open = |&base_offset: &i64| {
-            let now_ms = self.options.now_ms;
-            let opened = Segment::open(&self.file_system, self.folder, base_offset, now_ms);
             let path = segment_file(self.folder, base_offset, ".log");
-            let segment = opened.map_err(StorageError::io("open", &path))?;
+            let open = || {
+                let now_ms = self.options.now_ms;
+                let opened = Segment::open(&self.file_system, self.folder, base_offset, now_ms);
+                opened.map_err(StorageError::io("open", &path))
+            };
+            let mut segment = open()?;
+            if segment.file().is_foreign().map_err(segment.error("open"))? {
+                self.take_out_foreign(&segment, contents.base_offsets.last() == Some(&base_offset))?;
+                segment = open()?;
+                segment.file().write_stamp().map_err(segment.error("open"))?;
+            }
             if self.expected.is_none() {
                 invalid_bytes::refuse_old_format(segment.file(), 0)?;
             }

@@ -3,6 +3,7 @@
 //!
 //! Replicas usually have the same bytes, which are written over the damage. After compaction they
 //! may differ, and a placeholder is smaller than what it stands for; then the segment is rewritten.
+//! So is a file that has a bad block or has lost its name.
 //! A placeholder that stands for several lost segments is replaced one segment at a time.
 
 mod copies;
@@ -168,7 +169,10 @@ impl Repair<'_> {
             let what = format!("the parts to rewrite overlap: {misfits:?}");
             return Err(StorageError::Corrupt { path: segment.file().path().to_owned(), what });
         }
-        if misfits.is_empty() { Ok(()) } else { self.rewrite(segment, &misfits) }
+        if misfits.is_empty() && !segment.condition().needs_new_file() {
+            return Ok(());
+        }
+        self.rewrite(segment, &misfits)
     }
 
     /// Readers get their bytes from the page cache, which may be damaged while the disk is not.
@@ -192,7 +196,7 @@ impl Repair<'_> {
         segment: &Arc<Segment>,
         mut damage: Extent,
     ) -> Result<Option<Extent>, StorageError> {
-        if segment.has_lost_repair(&damage) {
+        if segment.condition().needs_rewrite(&damage) {
             return Ok(Some(damage));
         }
         loop {
@@ -311,9 +315,7 @@ impl Repair<'_> {
     }
 
     fn open(&self, segment: &Segment) -> Result<DeviceFile<'_>, StorageError> {
-        let opened =
-            DeviceFile::open(self.log.dir().file_system(), segment.file().path(), self.pace);
-        opened.map_err(segment.error("open"))
+        DeviceFile::of(segment.file(), self.pace).map_err(segment.error("open"))
     }
 
     fn read(&self, segment: &Segment, part: &Extent) -> Result<Vec<u8>, StorageError> {
@@ -323,7 +325,9 @@ impl Repair<'_> {
     fn keep_in_trash(&self, segment: &Segment, part: &Extent) -> Result<(), StorageError> {
         let reason = Reason::Repair { valid_until: part.offsets.start };
         let mut discard = self.log.log_folder().discard(reason);
-        discard.replaced(&self.read(segment, part)?, part.offsets.clone())
+        let file = self.open(segment)?;
+        let end = part.positions.end.min(file.length().map_err(segment.error("read"))?);
+        discard.replaced(&file, part.positions.start..end, part.offsets.clone())
     }
 
     fn close(&self, segment: &Arc<Segment>) -> Result<(), StorageError> {

@@ -3,6 +3,8 @@
 //!
 //! A scrub goes from the newest segment to the oldest, so that it ends however fast the log grows.
 
+pub mod comparison;
+
 use std::sync::Arc;
 
 use ottla_common::types::TopicPartition;
@@ -10,21 +12,25 @@ use tracing::{error, info};
 
 use crate::dir::log_dirs::LogDir;
 use crate::disk::device::{DeviceFile, Pace};
-use crate::disk::files::ReadAt;
-use crate::error::StorageError;
+use crate::disk::files::{AroundBadBlocks, ReadAt};
+use crate::error::{StorageError, is_bad_block};
 use crate::formats::checkpoints::{Content, SCRUB_FILE, read_offsets, write_offsets};
 use crate::log::Log;
 use crate::segment::Segment;
 use crate::segment::damage::Extent;
+use crate::segment::digest::Runs;
 use crate::segment::index_check::IndexCheck;
 use crate::segment::verification::{Findings, find_damage};
+use comparison::Comparison;
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Debug, Default)]
 pub struct CheckedSegment {
     pub base_offset: i64,
     pub size_bytes: u64,
     pub damaged_ranges: usize,
     pub has_new_indexes: bool,
+    /// What is left to do for a segment without damage.
+    pub comparison: Option<Comparison>,
 }
 
 /// A scrub continues with the segments of this log that begin before the offset.
@@ -84,14 +90,17 @@ pub(crate) fn check_segment(
     medium: Medium,
     pace: Pace<'_>,
 ) -> Result<Option<CheckedSegment>, StorageError> {
-    let version = || (segment.version(), log.offsets().truncations);
-    let before = log.writer().map(|_writer| version())?;
+    let before = log.writer().map(|_writer| Version::of(log, segment))?;
     let scanned = scan(log, segment, medium, pace);
     let _writer = log.writer()?;
-    if version() != before || !log.segments().contains(segment) {
+    if !before.is_current(log, segment) {
         return Ok(None);
     }
-    let (findings, indexes) = scanned?;
+    let Scanned { mut findings, indexes, runs } = scanned.map_err(|error| match &error {
+        StorageError::Io { source, .. } if is_bad_block(source) => log.failed(error),
+        _ => error,
+    })?;
+    check_length(log, segment, &mut findings);
     let (name, file) = (log.topic_partition(), segment.file().path().display());
     let known = segment.damage();
     for found in findings.damage.iter().filter(|found| !known.contains(found)) {
@@ -99,16 +108,56 @@ pub(crate) fn check_segment(
         error!(log = %name, %file, ?offsets, ?positions, "a segment is damaged");
         segment.distrust();
     }
-    let damaged_ranges = findings.damage.len();
     segment.note_findings(findings);
+    let needs_new_file = segment.condition().needs_new_file();
+    let damaged_ranges = segment.damage().len().max(needs_new_file.into());
     let has_new_indexes = damaged_ranges == 0 && !indexes.has_passed();
     if has_new_indexes {
         info!(log = %name, %file, "rebuilding indexes that differ from their segment");
         segment.rebuild_indexes(&indexes).map_err(|error| log.failed(error))?;
         log.cleaning().note_repair();
     }
-    let (base_offset, size_bytes) = (segment.base_offset(), indexes.extent.size_bytes());
-    Ok(Some(CheckedSegment { base_offset, size_bytes, damaged_ranges, has_new_indexes }))
+    Ok(Some(CheckedSegment {
+        base_offset: segment.base_offset(),
+        size_bytes: indexes.extent.size_bytes(),
+        damaged_ranges,
+        has_new_indexes,
+        comparison: (damaged_ranges == 0).then(|| Comparison::new(segment, before, runs)),
+    }))
+}
+
+/// Changes when a segment is truncated or repaired.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Version {
+    of_segment: u64,
+    truncations: u64,
+}
+
+impl Version {
+    fn of(log: &Log, segment: &Segment) -> Self {
+        Self { of_segment: segment.version(), truncations: log.offsets().truncations }
+    }
+
+    /// The answer holds for as long as the caller has the writer's lock.
+    fn is_current(self, log: &Log, segment: &Arc<Segment>) -> bool {
+        self == Self::of(log, segment) && log.segments().contains(segment)
+    }
+}
+
+/// Needs the writer's lock. A compacted segment of another length may be a copy from before a
+/// compaction. Its batches are valid, and may have values whose tombstones are gone.
+fn check_length(log: &Log, segment: &Segment, findings: &mut Findings) {
+    let (Ok(length), whole) = (segment.file().length(), segment.extent()) else { return };
+    findings.needs_new_file |= length > whole.positions.end;
+    if length != whole.positions.end && whole.offsets.start < log.offsets().cleaned {
+        (findings.damage, findings.needs_new_file) = (vec![whole], true);
+    }
+}
+
+struct Scanned {
+    findings: Findings,
+    indexes: IndexCheck,
+    runs: Runs,
 }
 
 fn scan(
@@ -116,15 +165,21 @@ fn scan(
     segment: &Segment,
     medium: Medium,
     pace: Pace<'_>,
-) -> Result<(Findings, IndexCheck), StorageError> {
+) -> Result<Scanned, StorageError> {
     let indexes = IndexCheck::begin(segment, log.config().index_interval_bytes, pace);
     let mut indexes = indexes.map_err(segment.error("read the indexes of"))?;
     // An append notes its epochs after its batches are in the segment.
     let epochs = log.writer().map(|_writer| log.epochs().epochs())?;
-    let device = DeviceFile::open(log.dir().file_system(), segment.file().path(), pace);
-    let device = device.map_err(segment.error("open"))?;
-    let file: &dyn ReadAt = if medium == Medium::Device { &device } else { segment.file() };
-    let extent = indexes.extent.clone();
-    let findings = find_damage(file, &extent, &epochs, &mut |batch| indexes.see(batch));
-    Ok((findings.map_err(segment.error("read"))?, indexes))
+    let device = DeviceFile::of(segment.file(), pace).map_err(segment.error("open"))?;
+    let cached = AroundBadBlocks::new(segment.file());
+    let file: &dyn ReadAt = if medium == Medium::Device { &device } else { &cached };
+    let (extent, offsets) = (indexes.extent.clone(), log.offsets());
+    let mut runs = Runs::within(offsets.start..offsets.high_watermark);
+    let findings = find_damage(file, &extent, &epochs, &mut |batch| {
+        indexes.see(batch);
+        runs.see(batch);
+    });
+    let findings = findings.map_err(segment.error("read"))?;
+    let needs_new_file = device.is_unfit() || cached.has_bad_blocks();
+    Ok(Scanned { findings: Findings { needs_new_file, ..findings }, indexes, runs })
 }

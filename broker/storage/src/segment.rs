@@ -7,6 +7,7 @@
 pub mod aborted_index;
 pub(crate) mod batch_scan;
 pub(crate) mod damage;
+pub(crate) mod digest;
 mod fingerprint;
 pub(crate) mod index_check;
 pub(crate) mod index_file;
@@ -40,6 +41,7 @@ use super::log_config::LogConfig;
 use crate::disk::discard::Discard;
 use crate::disk::files::{AppendFailure, DataFile, FileSystem};
 pub use crate::disk::folder_names::DELETED_SUFFIX;
+use crate::disk::stamp::Stamp;
 
 /// The files of a segment, the batches first. Each is named for the base offset, in 20 digits.
 pub(crate) const SEGMENT_SUFFIXES: [&str; 4] = [".log", ".index", ".timeindex", ".txnindex"];
@@ -109,9 +111,11 @@ impl Segment {
 
     fn open_as(file_system: &FileSystem, name: SegmentName<'_>, now_ms: i64) -> io::Result<Self> {
         let base_offset = name.base_offset;
-        let file = file_system.open(&name.file(".log"))?;
-        let offset_file = file_system.open(&name.file(".index"))?;
-        let time_file = file_system.open(&name.file(".timeindex"))?;
+        let damage = DamageState::default();
+        let open = |suffix, stamp| damage.open(file_system, &name.file(suffix), stamp);
+        let file = open(".log", Stamp::new(name.folder, base_offset))?;
+        let offset_file = open(".index", None)?;
+        let time_file = open(".timeindex", None)?;
         let indexes = SegmentIndexes {
             offset_index: OffsetIndex::open(offset_file, base_offset)?,
             time_index: TimeIndex::open(time_file, base_offset)?,
@@ -126,7 +130,7 @@ impl Segment {
             known: Mutex::default(),
             indexes_synced: AtomicBool::new(false),
             fingerprint: Mutex::default(),
-            damage: DamageState::default(),
+            damage,
             key_index: KeyIndexState::default(),
             last_lap: AtomicU64::new(0),
         })
@@ -156,6 +160,7 @@ impl Segment {
     fn create_as(file_system: &FileSystem, name: SegmentName<'_>, now_ms: i64) -> io::Result<Self> {
         let segment = Self::open_as(file_system, name, now_ms)?;
         segment.file.set_length(0)?;
+        segment.file.write_stamp()?;
         {
             let mut state = segment.state.write();
             state.reset(name.base_offset)?;

@@ -118,7 +118,7 @@ fn crashed(recovery_point: i64) -> OpenOptions {
         was_clean: false,
         recovery_point,
         known_end: 0,
-        is_journal_damaged: false,
+        may_lack_end: false,
         is_same_boot: false,
         recovery_point_is_lost: false,
         is_distrusting: false,

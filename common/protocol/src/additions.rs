@@ -32,6 +32,8 @@ pub const LAG_TAG: u32 = 10_009;
 pub const HOLDS_TAG: u32 = 10_011;
 pub const RELIEF_TAG: u32 = 10_012;
 pub const EPOCHS_TAG: u32 = 10_013;
+pub const HASH_TAG: u32 = 10_014;
+pub const LOSSES_TAG: u32 = 10_015;
 pub const HISTORY_TAG: u32 = 10_020;
 pub const ROLES_TAG: u32 = 10_048;
 pub const REGISTRY_LOG_TAG: u32 = 10_081;
@@ -113,6 +115,8 @@ pub enum OwnRequest {
     Copy,
     /// `EpochsRequest` and `EpochsReply`: the leader epochs of a replica.
     Epochs,
+    /// `HashRequest` and `HashReply`: the hash of some batches of a replica, for a scrub.
+    Hash,
     /// `ScrubRequest` and `ScrubReport`. Needs Describe on the cluster, or Alter to start a scrub.
     Scrub,
     /// `MoveRequest` and `MoveReply`. Needs Describe on the cluster, and more for a change.
@@ -148,7 +152,7 @@ enum Sender {
 
 /// The request, its carrier, its tag and its sender. If a carrier has several of these tags, the
 /// first row counts.
-const OWN_REQUESTS: [(OwnRequest, ApiKey, u32, Sender); 18] = [
+const OWN_REQUESTS: [(OwnRequest, ApiKey, u32, Sender); 19] = [
     (OwnRequest::Mirror, ApiKey::DescribeCluster, MIRROR_TAG, Sender::Anyone),
     (OwnRequest::MirrorPeer, ApiKey::DescribeCluster, MIRROR_PEER_TAG, Sender::Broker),
     (OwnRequest::RegistryLog, ApiKey::DescribeCluster, REGISTRY_LOG_TAG, Sender::Broker),
@@ -156,6 +160,7 @@ const OWN_REQUESTS: [(OwnRequest, ApiKey, u32, Sender); 18] = [
     (OwnRequest::Ping, ApiKey::DescribeCluster, PING_TAG, Sender::Broker),
     (OwnRequest::Copy, ApiKey::DescribeCluster, COPY_TAG, Sender::Broker),
     (OwnRequest::Epochs, ApiKey::DescribeCluster, EPOCHS_TAG, Sender::Broker),
+    (OwnRequest::Hash, ApiKey::DescribeCluster, HASH_TAG, Sender::Broker),
     (OwnRequest::Scrub, ApiKey::DescribeCluster, SCRUB_TAG, Sender::Anyone),
     (OwnRequest::Moves, ApiKey::DescribeCluster, MOVES_TAG, Sender::Anyone),
     (OwnRequest::Lag, ApiKey::DescribeCluster, LAG_TAG, Sender::Broker),

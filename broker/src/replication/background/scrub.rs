@@ -1,7 +1,9 @@
 //! Reads all logs from their disks again and again, so that damage is found while other replicas
 //! are intact. [`periodic`] spreads that over `log.scrub.interval.ms`, and [`requested`] does it at
-//! once for a topic. Both share one rate limit for each log directory.
+//! once for a topic. Both share one rate limit for each log directory, and compare what they have
+//! read with another replica.
 
+mod hash_request;
 mod periodic;
 mod requested;
 
@@ -12,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use ottla_common::problems::Problems;
 use ottla_common::shutdown::Shutdown;
+use ottla_common::types::BrokerId;
 use ottla_common::{panics, tasks};
 use ottla_metadata::dynamic_config::DynamicConfig;
 use ottla_metadata::watcher::ImageHandle;
@@ -20,17 +23,31 @@ use ottla_storage::disk::client_delay::{JobStep, PAUSE_FACTOR};
 use ottla_storage::error::StorageError;
 use ottla_storage::log::Log;
 use ottla_storage::log_manager::LogManager;
+use ottla_storage::scrub::comparison::{Comparison, Verdict};
 use ottla_storage::scrub::{CheckedSegment, scrub_before};
 use parking_lot::Mutex;
 
 use crate::metrics::Metrics;
+use crate::peers::Peers;
+use crate::replication::rules::comparison::{counterparts, verdict};
+use hash_request::HashReply;
+pub(crate) use hash_request::HashRequest;
 pub(crate) use requested::RequestedScrubs;
 
 /// Bounds the pause after a read that has hung.
 const PAUSE_MAX: Duration = Duration::from_millis(250);
 
+/// A segment after its check and its comparison.
+#[derive(Default)]
+struct Scrubbed {
+    checked: CheckedSegment,
+    /// The log has other replicas, and none in sync has answered.
+    is_uncompared: bool,
+}
+
 pub(crate) struct Scrubber {
     pub logs: Arc<LogManager>,
+    pub peers: Peers,
     pub requested: Arc<RequestedScrubs>,
     pub dynamic: DynamicConfig,
     pub image: ImageHandle,
@@ -58,6 +75,68 @@ impl Scrubber {
                 () = task => {}
             }
         });
+    }
+
+    /// Checks and compares the newest segment that begins before `offset`, if there is one.
+    async fn scrub(
+        self: &Arc<Self>,
+        log: &Arc<Log>,
+        offset: i64,
+        on_read: impl Fn(u64) + Send + 'static,
+    ) -> Result<Option<Scrubbed>, StorageError> {
+        let Some(mut checked) = self.check(log, offset, on_read).await? else { return Ok(None) };
+        let Some(comparison) = checked.comparison.take() else {
+            return Ok(Some(Scrubbed { checked, is_uncompared: false }));
+        };
+        let (verdicts, is_uncompared) = self.compare(log, &comparison).await;
+        let log = Arc::clone(log);
+        let concluded = tasks::spawn_blocking(move || comparison.conclude(&log, &verdicts)).await;
+        checked.damaged_ranges += panics::propagate(concluded).transpose()?.unwrap_or(0);
+        Ok(Some(Scrubbed { checked, is_uncompared }))
+    }
+
+    /// Returns a verdict for each run, and [`Scrubbed::is_uncompared`].
+    async fn compare(&self, log: &Log, comparison: &Comparison) -> (Vec<Verdict>, bool) {
+        let (name, mut verdicts, mut is_uncompared) = (log.topic_partition(), Vec::new(), false);
+        // A silent broker would cost a timeout for each run.
+        let mut unavailable = Vec::new();
+        for run in comparison.runs() {
+            let (others, began) = (self.counterparts(log), Instant::now());
+            let request = HashRequest {
+                topic: name.topic.to_string(),
+                topic_id: log.topic_id().unwrap_or_default(),
+                partition: name.partition,
+                offsets: run.offsets,
+            };
+            let (mut hashes, mut has_answer) = (Vec::new(), others.is_none());
+            for id in others.iter().flatten().copied() {
+                if unavailable.contains(&id) || verdict(run.hash, &hashes) == Verdict::Equal {
+                    continue;
+                }
+                match request.send(&self.peers, id).await {
+                    HashReply::Hash(hash) => hashes.push((id, hash)),
+                    HashReply::Incomparable => has_answer = true,
+                    HashReply::Unavailable => unavailable.push(id),
+                }
+            }
+            is_uncompared |= !has_answer && hashes.is_empty();
+            // An unclean election meanwhile may have given the offsets to other records.
+            hashes.retain(|_| self.counterparts(log) == others);
+            verdicts.push(verdict(run.hash, &hashes));
+            if !hashes.is_empty() {
+                // The other replicas have this disk read as much for them.
+                let step = JobStep { took: began.elapsed(), bytes: run.size_bytes };
+                tokio::time::sleep(self.pause_after(log.dir(), step)).await;
+            }
+        }
+        (verdicts, is_uncompared)
+    }
+
+    /// `None` if the log has no other replicas.
+    fn counterparts(&self, log: &Log) -> Option<Vec<BrokerId>> {
+        let image = self.image.load();
+        let state = image.topic_by_id(log.topic_id()?)?.partition(log.topic_partition().partition)?;
+        (state.replicas.len() > 1).then(|| counterparts(state, self.peers.own_id()))
     }
 
     /// [`scrub_before`] at the configured rate. `on_read` gets the size of each read.

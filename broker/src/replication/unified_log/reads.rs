@@ -54,7 +54,7 @@ impl UnifiedLog {
         } else {
             log.read(wanted)?
         };
-        read.records = match (found.region, purpose) {
+        read.records = match (found.region.clone(), purpose) {
             // Copying small regions is cheaper than sending from the file, and keeps few files open
             // for a reply with many partitions.
             (Some(region), ReadPurpose::Fetch(_)) if region.length > COPIED_SIZE_MAX => {
@@ -64,7 +64,13 @@ impl UnifiedLog {
                 Records::File(region)
             }
             (Some(region), ReadPurpose::Headers) => headers(log, region)?.into(),
-            (Some(region), ReadPurpose::Fetch(_)) => log.copy_region(&region)?.into(),
+            // A follower checks what it gets.
+            (Some(region), ReadPurpose::Fetch(_)) if reader == Reader::Follower => {
+                log.copy_region(&region)?.into()
+            }
+            (Some(region), ReadPurpose::Fetch(_)) => {
+                log.damage().copy_verified(&found, &region)?.into()
+            }
             (Some(region), _) => {
                 copy_in_order(log, &region, found.first_offset..found.next_offset)?.into()
             }
@@ -90,7 +96,7 @@ impl UnifiedLog {
 
     /// Readahead makes the next reads look cached, so the miss counts for the whole segment.
     pub(in crate::replication) fn note_cache_miss(&self, offset: i64) {
-        if self.logs.verifies_cold_reads() {
+        if self.local().dir().verifies_cold_reads() {
             self.verify_reads_at(offset);
         }
     }

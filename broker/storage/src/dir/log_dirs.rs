@@ -55,6 +55,7 @@ pub struct LogDir {
     /// The previous run closed all logs in it.
     was_clean: AtomicBool,
     is_cordoned: AtomicBool,
+    verifies_cold_reads: AtomicBool,
     /// Held while the directory is in use.
     lock: Mutex<Option<FileLock>>,
     /// For syncing many logs with one `syncfs`; `None` where that is not reliable.
@@ -105,6 +106,7 @@ impl LogDir {
             client_delay: ClientDelay::default(),
             was_clean: AtomicBool::new(false),
             is_cordoned: AtomicBool::new(false),
+            verifies_cold_reads: AtomicBool::new(false),
             lock: Mutex::new(Some(lock)),
             journal: Journal::new(file_system, path, volume.clone()),
             volume,
@@ -122,6 +124,15 @@ impl LogDir {
 
     pub fn is_cordoned(&self) -> bool {
         self.is_cordoned.load(Ordering::Relaxed)
+    }
+
+    /// `log.verify.cold.reads`.
+    pub fn verifies_cold_reads(&self) -> bool {
+        self.verifies_cold_reads.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_verify_cold_reads(&self, verifies: bool) {
+        self.verifies_cold_reads.store(verifies, Ordering::Relaxed);
     }
 
     /// A read that misses the page cache holds one of these while it waits for the disk.

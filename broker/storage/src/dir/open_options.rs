@@ -25,8 +25,9 @@ pub(crate) struct OpenOptions {
     pub recovery_point: i64,
     /// Where the log ended when all of it was on disk last; 0 if unknown.
     pub known_end: i64,
-    /// The directory's journal has lost entries, which may have been this log's newest records.
-    pub is_journal_damaged: bool,
+    /// The directory's journal has lost entries, or the log its last block. Either may have had
+    /// this log's newest records.
+    pub may_lack_end: bool,
     /// The machine has not restarted since, so the page cache has lost nothing.
     pub is_same_boot: bool,
     /// The file of recovery points is missing or damaged.
@@ -58,7 +59,7 @@ impl OpenOptions {
             was_clean: false,
             recovery_point: get(&checkpoints.recovery_points),
             known_end: 0,
-            is_journal_damaged: false,
+            may_lack_end: false,
             is_same_boot: false,
             recovery_point_is_lost: !checkpoints.has_recovery_points,
             is_distrusting: false,

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 
+use super::bad_blocks::BadFiles;
 use super::sync_times::SyncTimes;
 
 /// Counts calls in progress in two generations. The watchdog closes the current generation whenever
@@ -64,6 +65,7 @@ impl CallsInProgress {
 pub(crate) struct DiskActivity {
     pub calls: CallsInProgress,
     pub syncs: SyncTimes,
+    pub bad_files: BadFiles,
     /// Whether a step of write-back has failed. Held during each call of a step, and taken before
     /// the lock of its file.
     pub has_failed_write_back: Mutex<bool>,

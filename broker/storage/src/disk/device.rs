@@ -1,33 +1,38 @@
 //! Reads a file from the device itself. The page cache may have good bytes where the disk has bad
 //! ones, and a scrub must not push out what consumers read.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::fs::File;
 use std::io;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Instant;
 
 use ottla_common::platform::platform;
-use rustix::io::Errno;
 
+use super::bad_blocks::{BLOCK_BYTES, read_around};
 use super::client_delay::JobStep;
-use super::files::{FileSystem, ReadAt};
+use super::files::{DataFile, FileSystem, ReadAt, Whereabouts};
+use crate::error::UnreadableFile;
 
-/// Direct reads need positions, lengths and memory in multiples of this.
-const BLOCK_BYTES: usize = 4096;
 /// Small enough that a flush does not wait long behind one read.
 const WINDOW_BYTES: usize = 256 * 1024;
 
 /// Called after each read from the device. It may sleep, and returns `false` to interrupt.
 pub type Pace<'a> = &'a dyn Fn(JobStep) -> bool;
 
-/// Blocks that the device cannot read come back as zeros, which no checksum accepts.
+/// Blocks that the device cannot read come back as bytes that no checksum accepts.
 pub(crate) struct DeviceFile<'a> {
-    file: File,
+    /// `None` for a file that is gone, which reads as an empty one.
+    file: Option<Arc<File>>,
+    path: PathBuf,
+    file_system: FileSystem,
     pace: Pace<'a>,
     window: RefCell<Window>,
+    is_displaced: bool,
+    bad_end: Cell<Option<u64>>,
 }
 
 /// The last read.
@@ -43,18 +48,56 @@ impl<'a> DeviceFile<'a> {
     pub(crate) fn open(file_system: &FileSystem, path: &Path, pace: Pace<'a>) -> io::Result<Self> {
         let file = file_system.open_cache(path, false)?;
         platform().bypass_cache(&file)?;
+        Ok(Self::new(Some(Arc::new(file)), file_system, path, pace))
+    }
+
+    /// A file that was removed or replaced is read through its descriptor, if that is still open.
+    pub(crate) fn of(file: &DataFile, pace: Pace<'a>) -> io::Result<Self> {
+        if file.whereabouts()? == Whereabouts::InPlace {
+            return Self::open(file.file_system(), file.path(), pace);
+        }
+        let held = match file.handle() {
+            Err(error) if UnreadableFile::within(&error).is_some() => None,
+            held => Some(held?),
+        };
+        Ok(Self { is_displaced: true, ..Self::new(held, file.file_system(), file.path(), pace) })
+    }
+
+    fn new(file: Option<Arc<File>>, file_system: &FileSystem, path: &Path, pace: Pace<'a>) -> Self {
         let memory = vec![0; WINDOW_BYTES + BLOCK_BYTES];
         let window = RefCell::new(Window { memory, position: None, filled: 0..0 });
-        Ok(Self { file, pace, window })
+        let (path, file_system) = (path.to_owned(), file_system.clone());
+        Self { file, path, file_system, pace, window, is_displaced: false, bad_end: Cell::new(None) }
+    }
+
+    /// Whether the file has lost its name, or reads have met a bad block. Writing over it would
+    /// not mend it then.
+    pub(crate) fn is_unfit(&self) -> bool {
+        self.is_displaced || self.bad_end().is_some()
+    }
+
+    /// The position behind the last bad block that was read.
+    pub(crate) fn bad_end(&self) -> Option<u64> {
+        self.bad_end.get()
+    }
+
+    pub(crate) fn length(&self) -> io::Result<u64> {
+        self.file.as_ref().map_or(Ok(0), |file| Ok(file.metadata()?.len()))
     }
 
     /// Returns fewer bytes if the file ends before.
     pub(crate) fn read_range(&self, range: Range<u64>) -> io::Result<Vec<u8>> {
-        let length = range.end.min(self.file.metadata()?.len()).saturating_sub(range.start);
+        let length = range.end.min(self.length()?).saturating_sub(range.start);
         let mut bytes = vec![0; usize::try_from(length).map_err(io::Error::other)?];
         let count = self.read_at(&mut bytes, range.start)?;
         bytes.truncate(count);
         Ok(bytes)
+    }
+
+    fn read_blocks(&self, blocks: &mut [u8], position: u64) -> io::Result<usize> {
+        let Some(file) = &self.file else { return Ok(0) };
+        self.file_system.before_read(file, position, blocks.len())?;
+        file.read_at(blocks, position)
     }
 
     fn fill(&self, window: &mut Window, position: u64) -> io::Result<()> {
@@ -62,8 +105,12 @@ impl<'a> DeviceFile<'a> {
         let start = window.memory.as_ptr().align_offset(BLOCK_BYTES);
         let memory = window.memory.get_mut(start..start + WINDOW_BYTES).unwrap_or_default();
         window.position = None;
-        let count =
-            read_around_errors(&|bytes, at| self.file.read_at(bytes, at), memory, position)?;
+        let is_tolerated =
+            |error: &io::Error| self.file_system.activity().bad_files.tolerates(&self.path, error);
+        let done =
+            read_around(&|bytes, at| self.read_blocks(bytes, at), &is_tolerated, memory, position)?;
+        self.bad_end.update(|earlier| earlier.max(done.bad_end));
+        let count = done.count;
         (window.position, window.filled) = (Some(position), start..start + count);
         if (self.pace)(JobStep { took: began.elapsed(), bytes: count as u64 }) {
             Ok(())
@@ -90,49 +137,5 @@ impl ReadAt for DeviceFile<'_> {
             }
         }
         Ok(filled)
-    }
-}
-
-type Read<'a> = &'a dyn Fn(&mut [u8], u64) -> io::Result<usize>;
-
-fn read_around_errors(read: Read<'_>, memory: &mut [u8], position: u64) -> io::Result<usize> {
-    let (mut filled, mut step) = (0, memory.len());
-    while let Some(piece) = memory.get_mut(filled..).and_then(|rest| rest.chunks_mut(step).next()) {
-        match read(piece, position + filled as u64) {
-            Ok(count) if count == 0 || count % BLOCK_BYTES > 0 => return Ok(filled + count),
-            Ok(count) => filled += count,
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) if !is_bad_block(&error) => return Err(error),
-            Err(_) if step > BLOCK_BYTES => step = BLOCK_BYTES,
-            Err(_) => {
-                piece.fill(0);
-                filled += piece.len();
-            }
-        }
-    }
-    Ok(filled)
-}
-
-/// Direct reads pass on the block layer's codes for a medium error and a failed integrity check.
-fn is_bad_block(error: &io::Error) -> bool {
-    matches!(Errno::from_io_error(error), Some(Errno::IO | Errno::NODATA | Errno::ILSEQ))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_bad_block_costs_only_itself() {
-        let read = |bytes: &mut [u8], at: u64| {
-            if (at..at + bytes.len() as u64).contains(&5000) {
-                return Err(Errno::IO.into());
-            }
-            bytes.fill(7);
-            Ok(bytes.len())
-        };
-        let mut memory = vec![1; 3 * BLOCK_BYTES];
-        assert_eq!(read_around_errors(&read, &mut memory, 0).unwrap(), memory.len());
-        assert_eq!(memory, [[7; BLOCK_BYTES], [0; BLOCK_BYTES], [7; BLOCK_BYTES]].concat());
     }
 }

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use ottla_common::types::{TopicId, TopicPartition};
 use tracing::{info, warn};
 
-use super::files::{DataFile, FileSystem, copy};
+use super::files::{AroundBadBlocks, DataFile, FileSystem, ReadAt, Whereabouts, copy};
 use super::folder_names::{DELETE_SUFFIX, DELETED_SUFFIX, FUTURE_SUFFIX, unique_folder};
 use super::trash::{Trash, TrashedLog};
 use crate::error::{StorageError, is_too_many_open};
@@ -62,9 +62,21 @@ impl<'a> Discard<'a> {
     ) -> Result<Option<PathBuf>, StorageError> {
         self.check(&offsets)?;
         let (file_system, path) = (self.trash.file_system(), file.path());
-        let bytes = file.length().map_err(StorageError::io("read", path))?;
+        let whereabouts = file.whereabouts().map_err(StorageError::io("find", path))?;
         // Fetches that have found a batch here can still read it.
         file.keep_open();
+        match whereabouts {
+            Whereabouts::InPlace => {}
+            Whereabouts::Removed => return Ok(None),
+            Whereabouts::Replaced => {
+                // The reason says nothing about the records of this other file.
+                let other = file_system.open(path).map_err(StorageError::io("open", path))?;
+                let reason = Reason::Repair { valid_until: offsets.start };
+                let mut discard = Discard::new(self.trash, self.log, self.topic_id, reason);
+                return discard.segment(&other, offsets);
+            }
+        }
+        let bytes = file.length().map_err(StorageError::io("read", path))?;
         let mut is_moved = false;
         let kept = self.keep(offsets.start, KEPT_SUFFIX, bytes, |to| {
             match file_system.move_records(path, to) {
@@ -115,17 +127,41 @@ impl<'a> Discard<'a> {
         self.bytes(file, range, offsets, || file_system.move_records(replacement, file.path()))
     }
 
+    /// Replaces a `.log` file that has bad blocks by `replacement`, a copy of the others. The trash
+    /// gets the file itself, since the disk may read it again one day. The caller syncs the folder.
+    pub(crate) fn unreadable(
+        &mut self,
+        file: &DataFile,
+        base_offset: i64,
+        replacement: &Path,
+    ) -> Result<(), StorageError> {
+        self.check(&(base_offset..base_offset))?;
+        let (file_system, path) = (self.trash.file_system(), file.path());
+        let bytes = file.length().map_err(StorageError::io("read", path))?;
+        let put = |to: &Path| {
+            let linked = file_system.link_records(path, to);
+            linked.or_else(|_| copy_out(file_system, file, 0..bytes, to, true))
+        };
+        let kept = self.keep(base_offset, KEPT_SUFFIX, bytes, put)?;
+        file_system.move_records(replacement, path).map_err(StorageError::io("replace", path))?;
+        let trash = kept.as_deref().map(|path| tracing::field::display(path.display()));
+        warn!(file = %path.display(), trash, "replaced a segment by what can be read of it");
+        Ok(())
+    }
+
     /// Keeps damaged bytes that the caller is about to replace by intact ones.
     pub(crate) fn replaced(
         &mut self,
-        bytes: &[u8],
+        file: &dyn ReadAt,
+        positions: Range<u64>,
         offsets: Range<i64>,
     ) -> Result<(), StorageError> {
         self.check(&offsets)?;
-        let (file_system, size) = (self.trash.file_system(), bytes.len() as u64);
+        let file_system = self.trash.file_system();
+        let size = positions.end.saturating_sub(positions.start);
         let put = |to: &Path| {
             let kept = file_system.open(to)?;
-            let written = kept.write_all_at(bytes, 0).and_then(|()| kept.sync_data());
+            let written = copy(file, positions, &kept, 0).and_then(|()| kept.sync_data());
             written.inspect_err(|_| drop(file_system.remove(to)))
         };
         let kept = self.keep(offsets.start, DAMAGED_SUFFIX, size, put)?;
@@ -342,8 +378,8 @@ fn copy_out(
     sync: bool,
 ) -> io::Result<()> {
     let kept = file_system.open(to)?;
-    let copied =
-        copy(file, range, &kept, 0).and_then(|()| if sync { kept.sync_data() } else { Ok(()) });
+    let copied = copy(&AroundBadBlocks::new(file), range, &kept, 0);
+    let copied = copied.and_then(|()| if sync { kept.sync_data() } else { Ok(()) });
     // The space is needed elsewhere. If this fails too, the file expires with its entry.
     copied.inspect_err(|_| drop(file_system.remove(to)))
 }

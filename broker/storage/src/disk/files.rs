@@ -4,6 +4,8 @@
 //! The calls that other modules can make refuse to destroy records. Those that do are for
 //! [`discard`](super::discard) and its trash.
 
+mod failed_reads;
+
 use std::fmt;
 use std::fs::{File, OpenOptions};
 use std::io::{self, IoSlice};
@@ -18,12 +20,15 @@ use rustix::io::Errno;
 
 use super::activity::{BegunCall, DiskActivity};
 use super::background::{BackgroundWork, RemovedFile};
+use super::bad_blocks::FILLER;
 use super::folder_names::parse_folder;
 use super::open_files::{OpenFiles, Slot};
 use super::page_cache;
 use super::sync_times::SyncTimes;
 use super::write_back::WriteBack;
-use crate::error::is_too_many_open;
+use crate::error::{UnreadableFile, is_too_many_open};
+use failed_reads::Owner;
+pub(crate) use failed_reads::{AroundBadBlocks, Whereabouts};
 
 /// Linux's `IOV_MAX`: one `pwritev` call takes no more buffers.
 const BUFFERS_PER_WRITE_MAX: usize = 1024;
@@ -87,6 +92,10 @@ pub enum Verdict {
 pub trait FaultHook: Send + Sync + fmt::Debug {
     /// `length` is the number of bytes to write, or 0.
     fn before(&self, operation: FileOperation, path: &Path, length: usize) -> Verdict;
+    /// Whether a read of these positions meets a bad block.
+    fn is_unreadable(&self, _file: &File, _positions: Range<u64>) -> bool {
+        false
+    }
     /// A file of `length` bytes was synced.
     fn synced(&self, _path: &Path, _length: u64) {}
     /// Total and usable bytes of a simulated volume.
@@ -155,6 +164,15 @@ impl FileSystem {
         }
     }
 
+    /// Fails as a bad block does, if the hook says so.
+    pub(super) fn before_read(&self, file: &File, position: u64, length: usize) -> io::Result<()> {
+        let positions = position..position.saturating_add(length as u64);
+        match &self.hook {
+            Some(hook) if hook.is_unreadable(file, positions) => Err(Errno::IO.into()),
+            _ => Ok(()),
+        }
+    }
+
     /// Opens a file for reading and writing. Creates it if it is missing.
     pub fn open(&self, path: &Path) -> io::Result<DataFile> {
         let _call = self.begin_call();
@@ -166,7 +184,8 @@ impl FileSystem {
         })?;
         let slot = self.open_files.admit(file);
         let write_back = Arc::new(WriteBack::new(slot.clone(), self.activity.clone()));
-        Ok(DataFile { slot, path: path.to_owned(), file_system: self.clone(), write_back })
+        let (path, file_system) = (path.to_owned(), self.clone());
+        Ok(DataFile { slot, path, file_system, write_back, owner: None })
     }
 
     /// [`FileSystem::open`] for writes that bypass the page cache, if the file system offers that.
@@ -185,13 +204,19 @@ impl FileSystem {
         OpenOptions::new().read(true).write(is_written).create(is_written).open(path)
     }
 
-    /// The content of a small file; `None` if it does not exist.
+    /// The content of a small file; `None` if it does not exist. For a file with a bad block it is
+    /// bytes that no format accepts, so the file counts as damaged.
     pub fn read(&self, path: &Path) -> io::Result<Option<Vec<u8>>> {
         self.before(FileOperation::Read, path)?;
-        match std::fs::read(path) {
-            Ok(content) => Ok(Some(content)),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(error),
+        let mut file = match File::open(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            opened => opened?,
+        };
+        let mut content = Vec::new();
+        let read = self.before_read(&file, 0, usize::MAX);
+        match read.and_then(|()| io::Read::read_to_end(&mut file, &mut content)) {
+            Err(error) if self.activity.bad_files.tolerates(path, &error) => Ok(Some(FILLER.into())),
+            read => read.map(|_| Some(content)),
         }
     }
 
@@ -283,6 +308,12 @@ impl FileSystem {
         refuse_records(from)?;
         refuse_records(to)?;
         self.move_records(from, to)
+    }
+
+    /// Gives a file a second name.
+    pub(super) fn link_records(&self, from: &Path, to: &Path) -> io::Result<()> {
+        let _call = self.begin_call();
+        std::fs::hard_link(from, to)
     }
 
     pub(super) fn move_records(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -416,7 +447,7 @@ fn protected() -> io::Error {
 
 /// Copies a part of a file to position `at` of another one.
 pub(crate) fn copy(
-    from: &DataFile,
+    from: &dyn ReadAt,
     range: Range<u64>,
     to: &DataFile,
     mut at: u64,
@@ -426,7 +457,9 @@ pub(crate) fn copy(
     while position < range.end {
         let left = usize::try_from(range.end - position).unwrap_or(usize::MAX);
         let piece = piece.get_mut(..left.min(COPY_PIECE_BYTES)).unwrap_or_default();
-        from.read_exact_at(piece, position)?;
+        if from.read_at(piece, position)? < piece.len() {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
         to.write_all_at(piece, at)?;
         position += piece.len() as u64;
         at += piece.len() as u64;
@@ -488,6 +521,7 @@ pub struct DataFile {
     path: PathBuf,
     file_system: FileSystem,
     write_back: Arc<WriteBack>,
+    owner: Option<Owner>,
 }
 
 impl Drop for DataFile {
@@ -514,11 +548,15 @@ impl DataFile {
         &self.path
     }
 
+    pub(super) fn file_system(&self) -> &FileSystem {
+        &self.file_system
+    }
+
     /// The open file, for `sendfile`. It is not closed as long as the caller has this.
     pub fn handle(&self) -> io::Result<Arc<File>> {
         self.file_system.open_files.get(&self.slot, || {
             self.file_system.before(FileOperation::Open, &self.path)?;
-            OpenOptions::new().read(true).write(true).open(&self.path)
+            self.check_reopened(OpenOptions::new().read(true).write(true).open(&self.path))
         })
     }
 
@@ -543,7 +581,10 @@ impl DataFile {
     pub fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         let _call = self.file_system.begin_call();
         self.file_system.before(FileOperation::Read, &self.path)?;
-        page_cache::read_at(&*self.handle()?, buffer, position)
+        let file = self.handle()?;
+        let read = self.file_system.before_read(&file, position, buffer.len());
+        let read = read.and_then(|()| page_cache::read_at(&file, buffer, position));
+        read.map_err(|error| self.read_failed(error))
     }
 
     /// Fills `buffer`, or fails.
@@ -551,7 +592,7 @@ impl DataFile {
         if self.read_at(buffer, position)? == buffer.len() {
             return Ok(());
         }
-        Err(io::ErrorKind::UnexpectedEof.into())
+        Err(self.read_failed(io::ErrorKind::UnexpectedEof.into()))
     }
 
     /// After an error, some of the bytes may have been written.
@@ -633,9 +674,10 @@ impl DataFile {
         let bytes: u64 = buffers.iter().map(|buffer| buffer.len() as u64).sum();
         self.write_all_vectored_at(buffers, end).map_err(|source| {
             // A file that could not be opened was not written to.
-            let is_undone =
-                is_too_many_open(&source) || self.slot.note_write(|| self.cut_records(end)).is_ok();
-            AppendFailure { source, is_undone }
+            let is_undone = is_too_many_open(&source)
+                || UnreadableFile::within(&source).is_some()
+                || self.slot.note_write(|| self.cut_records(end)).is_ok();
+            AppendFailure { source: self.cause_of_failed_append(source, end), is_undone }
         })?;
         self.file_system.background.note_append(&self.write_back, end..end + bytes);
         Ok(())
@@ -667,7 +709,9 @@ impl DataFile {
     /// Keeps data that an earlier run failed to write from passing for data on disk.
     pub(crate) fn reconcile_cache(&self) -> io::Result<()> {
         self.file_system.before(FileOperation::ReconcileCache, &self.path)?;
-        platform().reconcile_cache(&*self.handle()?)
+        let reconciled = platform().reconcile_cache(&*self.handle()?);
+        // The fallback reads the file, which may have a bad block.
+        reconciled.map_err(|error| self.first_failed_read().unwrap_or(error))
     }
 
     /// Syncs the file's data and length. After a failure the data may be lost although the kernel
@@ -684,11 +728,16 @@ impl DataFile {
             return Ok(());
         }
         self.file_system.before(FileOperation::SyncData, &self.path)?;
+        let file = match self.handle() {
+            // Likewise, but somebody else has removed it.
+            Err(error) if UnreadableFile::within(&error).is_some() => return Ok(()),
+            file => file?,
+        };
         let length = match &self.file_system.hook {
             Some(_) => self.length()?,
             None => 0,
         };
-        self.slot.note_sync(|| self.write_back.sync(&*self.handle()?))?;
+        self.slot.note_sync(|| self.write_back.sync(&file))?;
         if let Some(hook) = &self.file_system.hook {
             hook.synced(&self.path, length);
         }

@@ -61,7 +61,9 @@ pub(crate) fn load(region: &FileRegion) -> io::Result<()> {
     let mut buffer = vec![0; if IS_CACHED_ONLY.get() { 1 } else { region.length.min(PIECE_BYTES) }];
     let last = region.length.saturating_sub(buffer.len());
     for start in (0..last).step_by(PIECE_BYTES).chain([last]) {
-        read_at(&region.file, &mut buffer, region.position + start as u64)?;
+        if read_at(&region.file, &mut buffer, region.position + start as u64)? < buffer.len() {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
     }
     Ok(())
 }

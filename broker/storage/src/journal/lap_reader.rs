@@ -1,11 +1,12 @@
 //! Finds the commits in one file of a journal, and tells damage from an incomplete write. Each
 //! commit is synced before the next one is written, so only the last one can be incomplete.
 
+use std::cell::Cell;
 use std::io;
 use std::path::Path;
 
 use super::format::{BLOCK_BYTES, COMMIT_HEADER_BYTES, CommitHeader, EntryPlace, LapId};
-use crate::disk::files::{DataFile, FileSystem, SECTOR_BYTES};
+use crate::disk::files::{AroundBadBlocks, DataFile, FileSystem, ReadAt as _, SECTOR_BYTES};
 use crate::error::StorageError;
 
 /// The first commit's header names the lap, and may itself be damaged. The salts of two laps differ
@@ -17,14 +18,18 @@ pub(crate) struct LapReader {
     /// The intact commits, with their positions.
     commits: Vec<(u64, CommitHeader)>,
     is_damaged: bool,
+    /// The last commit may have been in one.
+    has_bad_blocks: Cell<bool>,
 }
 
 impl LapReader {
     pub(crate) fn open(file_system: &FileSystem, path: &Path) -> io::Result<Self> {
         let file = file_system.open(path)?;
-        let mut reader = Self { file, commits: Vec::new(), is_damaged: false };
-        let mut first_block = vec![0; BLOCK_BYTES];
-        reader.file.read_at(&mut first_block, 0)?;
+        let has_bad_blocks = Cell::new(false);
+        let mut reader = Self { file, commits: Vec::new(), is_damaged: false, has_bad_blocks };
+        let mut first_block = Vec::new();
+        reader.read(0, BLOCK_BYTES, &mut first_block)?;
+        first_block.resize(BLOCK_BYTES, 0);
         if is_zero(first_block.get(..COMMIT_HEADER_BYTES).unwrap_or_default()) {
             // The file was cleared. The commits behind this block are void.
             return Ok(reader);
@@ -67,7 +72,9 @@ impl LapReader {
 
     fn read(&self, position: u64, size: usize, bytes: &mut Vec<u8>) -> io::Result<()> {
         bytes.resize(size, 0);
-        let count = self.file.read_at(bytes, position)?;
+        let file = AroundBadBlocks::new(&self.file);
+        let count = file.read_at(bytes, position)?;
+        self.has_bad_blocks.update(|earlier| earlier || file.has_bad_blocks());
         bytes.truncate(count);
         Ok(())
     }
@@ -83,7 +90,7 @@ impl LapReader {
 
     /// Whether a commit that was complete once is unreadable.
     pub(crate) fn is_damaged(&self) -> bool {
-        self.is_damaged
+        self.is_damaged || self.has_bad_blocks.get()
     }
 
     /// The entries of all intact commits, in order.

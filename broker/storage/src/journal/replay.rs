@@ -27,7 +27,7 @@ use super::Journal;
 use super::file::{DAMAGED_FILE, EARLIER_FILES, FILES, KEPT_FILE, PENDING_FILE};
 use super::format::{CommitBuffer, EntryPlace, LapId};
 use super::lap_reader::LapReader;
-use crate::disk::files::{DataFile, copy};
+use crate::disk::files::{AroundBadBlocks, DataFile, copy};
 use crate::disk::folder_names::parse_folder;
 use crate::disk::volume::{Unsynced, sync_all};
 use crate::formats::checkpoints::{CheckpointOffsets, Content, read_topic_id};
@@ -141,7 +141,7 @@ impl Journal {
         let aside = self.dir.join(format!("{DAMAGED_FILE}.tmp"));
         let (source, target) = (self.file_system.open(from)?, self.file_system.open(&aside)?);
         target.set_length(0)?;
-        copy(&source, 0..source.length()?, &target, 0)?;
+        copy(&AroundBadBlocks::new(&source), 0..source.length()?, &target, 0)?;
         target.sync_data()?;
         self.file_system.rename(&aside, to)?;
         self.file_system.sync_folder(&self.dir)

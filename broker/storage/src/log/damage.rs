@@ -1,6 +1,7 @@
 //! The damage of a log, as the broker sees and reports it. The head of [`log`](super) defines the
 //! words for its kinds.
 
+mod freshness;
 mod losses;
 
 use std::collections::BTreeMap;
@@ -14,6 +15,9 @@ use super::Log;
 use super::segments::segments_from;
 use crate::formats::checkpoints::OffsetRange;
 use crate::formats::leader_epochs::{EpochEntry, LeaderEpochs};
+use crate::segment::Segment;
+pub use crate::segment::damage::Difference;
+use freshness::Freshness;
 use losses::Losses;
 
 /// Why a repair has failed.
@@ -61,6 +65,7 @@ pub(crate) struct DamageRecord {
     /// Why the last repair has left damage, by its first offset.
     obstacles: Mutex<BTreeMap<i64, Obstacle>>,
     doubts: EpochDoubts,
+    freshness: Freshness,
 }
 
 /// What the start could not find out about a log's leader epochs.
@@ -77,8 +82,10 @@ impl DamageRecord {
         missing: Vec<OffsetRange>,
         repairable: Vec<OffsetRange>,
         doubts: EpochDoubts,
+        log_end_offset: i64,
     ) -> Self {
-        Self { losses: Losses::new(missing, repairable), obstacles: Mutex::default(), doubts }
+        let (losses, freshness) = (Losses::new(missing, repairable), Freshness::new(log_end_offset));
+        Self { losses, obstacles: Mutex::default(), doubts, freshness }
     }
 }
 
@@ -103,7 +110,17 @@ impl<'a> LogDamage<'a> {
     }
 
     pub fn needs_repair(&self) -> bool {
-        self.is_damaged() || self.is_suspect() || self.has_repairable_loss()
+        let needs_repair = |segment: &Segment| {
+            segment.is_damaged() || segment.is_suspect() || segment.condition().needs_new_file()
+        };
+        self.has_repairable_loss() || self.log.segments.load().iter().any(|it| needs_repair(it))
+    }
+
+    /// The first that the scrub has found, and that no majority decides.
+    pub fn difference(&self) -> Option<Difference> {
+        let (segments, offsets) = (self.log.segments.load(), self.log.offsets());
+        let mut all = segments.iter().filter_map(|segment| segment.condition().difference());
+        all.find(|found| offsets.start < found.offsets.end && found.offsets.start < offsets.end)
     }
 
     /// The damaged and the awaited ranges, in order.
@@ -118,6 +135,7 @@ impl<'a> LogDamage<'a> {
         };
         let mut damage: Vec<_> = known.chain(awaited).filter_map(describe).collect();
         damage.sort_by_key(|range| range.offsets.start);
+        damage.dedup();
         damage
     }
 

@@ -82,12 +82,18 @@ pub fn read_region(region: &FileRegion) -> std::io::Result<Bytes> {
     Ok(Bytes::from(bytes))
 }
 
+/// Which reads are verified besides those of distrusted segments, and against which epochs.
+#[derive(Clone, Copy)]
+pub(crate) struct Verifying<'a> {
+    pub before: i64,
+    pub epochs: &'a dyn Fn() -> LeaderEpochs,
+}
+
 /// Whole batches from `request.offset` on, which must be in the log. They end before known
-/// damage. `epochs` serves the reads that are verified.
+/// damage. The caller sets the log start offset.
 pub(crate) fn read(
     segments: &[Arc<Segment>],
-    epochs: &dyn Fn() -> LeaderEpochs,
-    log_start_offset: i64,
+    Verifying { before, epochs }: Verifying<'_>,
     request: LogReadRequest,
 ) -> Result<LogRead, StorageError> {
     let LogReadRequest { offset, upper_bound, .. } = request;
@@ -96,7 +102,7 @@ pub(crate) fn read(
         first_offset: offset,
         segment_base_offset: offset,
         next_offset: offset,
-        log_start_offset,
+        log_start_offset: 0,
         is_verified: false,
     };
     if offset >= upper_bound {
@@ -125,7 +131,7 @@ pub(crate) fn read(
         {
             break;
         }
-        read.is_verified = segment.note_read(&first);
+        read.is_verified = first.header.base_offset < before || segment.note_read(&first);
         let end = segment.batches_end(&first, request.max_bytes.max(size), upper_bound, version);
         let end = end.map_err(invalid)?;
         let region = FileRegion {
@@ -135,7 +141,7 @@ pub(crate) fn read(
                 .unwrap_or(usize::MAX),
         };
         if read.is_verified {
-            page_cache::probe(&region).map_err(segment.error("read"))?;
+            page_cache::probe(&region).map_err(|error| invalid(error.into()))?;
             if first.header.base_offset < offset {
                 segment.check_order_at(offset).map_err(invalid)?;
             }

@@ -181,7 +181,7 @@ fn reaches(
 ) -> Result<bool, StorageError> {
     let SegmentFile { base_offset, length } = *segment;
     let path = segment_file(folder, base_offset, ".log");
-    let failed = |source| StorageError::Io { action: "read", path: path.clone(), source };
+    let failed = |source| StorageError::io("read", &path)(source);
     let file = file_system.open(&path).map_err(failed)?;
     let index_file = file_system.open(&segment_file(folder, base_offset, ".index"));
     let index = OffsetIndex::open(index_file.map_err(failed)?, base_offset).map_err(failed)?;

@@ -14,6 +14,7 @@ use crate::dir::log_dirs::LogDir;
 use crate::disk::discard;
 use crate::disk::files::FileSystem;
 use crate::error::StorageError;
+use crate::limits::FRESH_MS;
 
 impl LogManager {
     /// The broker calls this about every second on a blocking thread: retention at its interval,
@@ -35,6 +36,7 @@ impl LogManager {
         // A clock that has jumped, or disagrees with the cluster, must not delete anything by age.
         let is_clock_trusted = self.config.clock.is_trusted();
         let expiry = is_clock_trusted && is_due(&self.last_expiry_ms, interval_ms);
+        let ageing = is_due(&self.last_ageing_ms, FRESH_MS);
         // Files with unsynced data cannot be closed, so when too many are open, flushes are due.
         let is_crowded = self.config.file_system.is_crowded();
         for dir in self.dirs.iter().filter(|dir| dir.is_responsive()) {
@@ -66,6 +68,9 @@ impl LogManager {
                 if matches!(error, StorageError::Io { .. }) {
                     retention_failure = Some(format!("retention failed: {error}"));
                 }
+            }
+            if ageing {
+                log.damage().age();
             }
             if expiry {
                 log.expire_producers(

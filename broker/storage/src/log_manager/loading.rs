@@ -207,7 +207,7 @@ fn load_logs(
             was_clean,
             is_same_boot,
             known_end,
-            is_journal_damaged,
+            may_lack_end: is_journal_damaged,
             start_marks,
             may_be_kafkas,
             syncing,

@@ -42,6 +42,9 @@ impl LogManager {
             ))
         })));
         problems.extend(first_few(logs.online.iter().filter_map(|(name, log)| {
+            Some(format!("{name} {}", log.damage().difference()?))
+        })));
+        problems.extend(first_few(logs.online.iter().filter_map(|(name, log)| {
             Some(format!("{name} is not being compacted: {}", log.cleaning().failure()?))
         })));
         problems

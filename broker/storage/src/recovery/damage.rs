@@ -269,6 +269,25 @@ impl Recovery<'_> {
         discard.tail(segment.file(), position, valid_until..valid_until)
     }
 
+    /// Removes the `.log` file of a segment, which is another segment's.
+    pub(super) fn take_out_foreign(
+        &self,
+        segment: &Segment,
+        is_last: bool,
+    ) -> Result<(), StorageError> {
+        let (file, base_offset) = (segment.file(), segment.base_offset());
+        error!(
+            file = %file.path().display(),
+            "the file was written for another partition or offset: moving it to the trash"
+        );
+        if is_last && !self.options.was_clean {
+            self.note_doubtful_end(base_offset)?;
+        }
+        let mut discard = self.discard(Reason::Repair { valid_until: base_offset });
+        let Some(renamed) = discard.segment(file, base_offset..base_offset)? else { return Ok(()) };
+        self.file_system.remove(&renamed).map_err(StorageError::io("remove", &renamed))
+    }
+
     /// Removes segments behind the log's end.
     pub(super) fn take_out(&self, segments: &[Arc<Segment>]) -> Result<(), StorageError> {
         let Some(first) = segments.first() else { return Ok(()) };

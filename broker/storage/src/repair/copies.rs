@@ -10,7 +10,7 @@ use crate::error::StorageError;
 use crate::log::Log;
 use crate::log::damage::Obstacle;
 use crate::log::placeholders::{is_placeholder, placeholder};
-use crate::log::reader::{self, LogReadRequest, aborted_entries};
+use crate::log::reader::{self, LogReadRequest, Verifying, aborted_entries};
 use crate::segment::aborted_index::AbortedEntry;
 use crate::segment::damage::Extent;
 
@@ -75,10 +75,10 @@ pub fn copy_for_repair(log: &Log, wanted: &WantedBatches) -> Result<CopiedBatche
         return Err(CopyRefusal::Damaged { end_offset: lost.next });
     }
     let stable_end = if log.damage().is_awaiting_repair() { 0 } else { log.last_stable_offset() };
-    log.damage().verify_reads_at(offset);
     let request =
         LogReadRequest { offset, max_bytes: COPY_BYTES, min_one_batch: true, upper_bound };
-    let read = |request| reader::read(&segments, &|| log.epochs().epochs(), 0, request);
+    let verifying = Verifying { before: i64::MAX, epochs: &|| log.epochs().epochs() };
+    let read = |request| reader::read(&segments, verifying, request);
     let first_only = LogReadRequest { max_bytes: 0, upper_bound: offsets.end, ..request };
     // Without a batch before the bound, the one that crosses it may be a placeholder.
     let found =

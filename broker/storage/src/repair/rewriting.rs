@@ -23,7 +23,8 @@ use crate::segment::damage::Extent;
 
 impl Repair<'_> {
     /// `parts` are in order, and include all damage of the segment. The last one may have only the
-    /// first offsets of a placeholder that ends the segment. The others get a segment of their own.
+    /// first offsets of a placeholder that ends the segment. The placeholder's remaining offsets
+    /// then get a segment of their own.
     pub(super) fn rewrite(
         &mut self,
         segment: &Arc<Segment>,
@@ -50,7 +51,8 @@ impl Repair<'_> {
         };
         let replaced = replace();
         if matches!(replaced, Ok(true)) {
-            parts.iter().for_each(|part| self.note_repaired(part));
+            let repaired = if parts.is_empty() { slice::from_ref(&whole) } else { parts };
+            repaired.iter().for_each(|part| self.note_repaired(part));
         } else {
             self.log.log_folder().remove_cleaned(segment.base_offset());
             rest.inspect(|rest| self.log.log_folder().remove_cleaned(rest.first));

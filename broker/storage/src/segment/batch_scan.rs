@@ -37,10 +37,10 @@ impl ScanError {
 
     /// For files whose batches must all be valid.
     pub(crate) fn into_storage_error(self, file: &DataFile) -> StorageError {
-        let path = file.path().to_owned();
         match self {
-            Self::Io(source) => StorageError::Io { action: "read", path, source },
+            Self::Io(source) => StorageError::io("read", file.path())(file.read_failed(source)),
             Self::Invalid { position, what } => {
+                let path = file.path().to_owned();
                 StorageError::Corrupt { path, what: format!("{what}, at byte {position}") }
             }
         }

@@ -1,13 +1,20 @@
 //! What is known or suspected of damage in a segment.
 
+use std::fmt;
+use std::io;
 use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use ottla_common::types::BrokerId;
 use parking_lot::Mutex;
 
 use super::Segment;
 use super::batch_scan::ScanError;
 use super::verification::Findings;
+use crate::disk::files::{DataFile, FileSystem};
+use crate::disk::stamp::Stamp;
 use crate::error::StorageError;
 
 /// A part of a segment that begins and ends between batches.
@@ -23,8 +30,28 @@ impl Extent {
     }
 }
 
+/// Records that another replica has otherwise, with valid checksums on both sides.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Difference {
+    pub offsets: Range<i64>,
+    pub broker: BrokerId,
+}
+
+/// Follows the partition's name.
+impl fmt::Display for Difference {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { offsets: Range { start, end }, broker } = self;
+        write!(
+            f,
+            "differs from its replica on broker {broker} within offsets {start} to {}, and no \
+             majority says which is right",
+            end - 1
+        )
+    }
+}
+
 #[derive(Debug, Default)]
-pub(super) struct DamageState {
+pub(crate) struct DamageState {
     /// In order. Changed under the writer's lock.
     known: Mutex<Vec<Extent>>,
     /// The positions of repairs in place that no check has confirmed yet.
@@ -32,14 +59,72 @@ pub(super) struct DamageState {
     /// Spares fetches the lock.
     is_damaged: AtomicBool,
     /// A read has failed, and the segment has not been checked since.
-    is_suspect: AtomicBool,
+    is_suspect: Arc<AtomicBool>,
+    /// See [`Findings::needs_new_file`].
+    needs_new_file: AtomicBool,
+    /// Some of the known damage has valid checksums, so no check finds it again.
+    is_outvoted: AtomicBool,
+    /// What the last comparison could not decide.
+    difference: Mutex<Option<Difference>>,
     /// Reads that begin before this position are verified.
     distrusted_bytes: AtomicU64,
     /// See [`Findings::has_own_epochs`].
     has_own_epochs: AtomicBool,
 }
 
+impl DamageState {
+    /// Opens a file of the segment, whose failed reads make it suspect.
+    pub(super) fn open(
+        &self,
+        file_system: &FileSystem,
+        path: &Path,
+        stamp: Option<Stamp>,
+    ) -> io::Result<DataFile> {
+        Ok(file_system.open(path)?.owned_by(&self.is_suspect, stamp))
+    }
+
+    pub(crate) fn needs_new_file(&self) -> bool {
+        self.needs_new_file.load(Ordering::Relaxed)
+    }
+
+    /// Whether writing over these bytes would not mend them, or has not.
+    pub(crate) fn needs_rewrite(&self, damage: &Extent) -> bool {
+        self.needs_new_file()
+            || self.overwritten.lock().iter().any(|at| damage.positions.contains(at))
+    }
+
+    /// Keeps the known damage until the segment is rewritten.
+    pub(crate) fn note_outvoted(&self) {
+        self.is_outvoted.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn difference(&self) -> Option<Difference> {
+        self.difference.lock().clone()
+    }
+
+    pub(crate) fn set_difference(&self, difference: Option<Difference>) {
+        *self.difference.lock() = difference;
+    }
+}
+
+/// Sorts parts of a segment, and joins those that overlap or touch.
+fn joined(mut parts: Vec<Extent>) -> Vec<Extent> {
+    parts.sort_by_key(|part| part.positions.start);
+    parts.dedup_by(|later, earlier| {
+        let touches = later.positions.start <= earlier.positions.end;
+        if touches && later.positions.end > earlier.positions.end {
+            (earlier.positions.end, earlier.offsets.end) = (later.positions.end, later.offsets.end);
+        }
+        touches
+    });
+    parts
+}
+
 impl Segment {
+    pub(crate) fn condition(&self) -> &DamageState {
+        &self.damage
+    }
+
     pub(crate) fn damage(&self) -> Vec<Extent> {
         if self.is_damaged() { self.damage.known.lock().clone() } else { Vec::new() }
     }
@@ -59,17 +144,17 @@ impl Segment {
     }
 
     /// Takes the result of a check.
-    pub(crate) fn note_findings(&self, findings: Findings) {
+    pub(crate) fn note_findings(&self, mut findings: Findings) {
+        if self.damage.is_outvoted.load(Ordering::Relaxed) {
+            findings.damage = joined([findings.damage, self.damage()].concat());
+            findings.needs_new_file = true;
+        }
+        self.damage.needs_new_file.fetch_or(findings.needs_new_file, Ordering::Relaxed);
         let is_damaged =
             |at: &u64| findings.damage.iter().any(|found| found.positions.contains(at));
         self.damage.overwritten.lock().retain(is_damaged);
         self.damage.has_own_epochs.store(findings.has_own_epochs, Ordering::Relaxed);
         self.set_damage(findings.damage);
-    }
-
-    /// Whether the disk has failed to keep a repair of these bytes.
-    pub(crate) fn has_lost_repair(&self, damage: &Extent) -> bool {
-        self.damage.overwritten.lock().iter().any(|at| damage.positions.contains(at))
     }
 
     /// Asks for a check of the whole segment.

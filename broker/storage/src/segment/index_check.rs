@@ -99,7 +99,12 @@ impl Segment {
     pub(crate) fn rebuild_indexes(&self, check: &IndexCheck) -> Result<(), StorageError> {
         let failed = || self.error("rebuild the indexes of");
         let base_offset = self.base_offset;
-        let open = |suffix| self.file_system.open(&segment_file(&self.folder, base_offset, suffix));
+        let open = |suffix| {
+            let path = segment_file(&self.folder, base_offset, suffix);
+            // A new file, since this one may have a bad block, or belong elsewhere.
+            self.file_system.remove(&path)?;
+            self.damage.open(&self.file_system, &path, None)
+        };
         let offsets = open(".index").and_then(|file| OffsetIndex::open(file, base_offset));
         let times = open(".timeindex").and_then(|file| TimeIndex::open(file, base_offset));
         let indexes = (offsets.map_err(failed())?, times.map_err(failed())?);
@@ -124,7 +129,11 @@ impl Segment {
         if was_closed {
             self.seal().and_then(|()| self.sync_indexes()).map_err(failed())?;
         }
-        if aborted.is_empty() { Ok(()) } else { self.replace_aborted(aborted) }
+        let path = segment_file(&self.folder, base_offset, ".txnindex");
+        if aborted.is_empty() && !self.file_system.exists(&path) {
+            return Ok(());
+        }
+        self.replace_aborted(aborted)
     }
 
     /// Needs the writer's lock.

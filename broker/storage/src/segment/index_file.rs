@@ -133,7 +133,9 @@ impl<const N: usize> IndexFile<N> {
             Some(sealed) if length < bytes.len() || crc32c::checksum(&bytes) != sealed.crc => {
                 Err(io::Error::other("an index differs from what was written to it"))
             }
-            None if length < bytes.len() => Err(io::ErrorKind::UnexpectedEof.into()),
+            None if length < bytes.len() => {
+                Err(self.file.read_failed(io::ErrorKind::UnexpectedEof.into()))
+            }
             _ => Ok(bytes),
         }
     }

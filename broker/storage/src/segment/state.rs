@@ -138,11 +138,7 @@ impl SegmentState {
         base_offset: i64,
         index_interval_bytes: u32,
     ) -> Result<(), StorageError> {
-        let read_failed = |source| StorageError::Io {
-            action: "read the index of",
-            path: file.path().to_owned(),
-            source,
-        };
+        let read_failed = |source| StorageError::io("read the index of", file.path())(source);
         let last = self.offset_index.last().map_err(read_failed)?;
         let start = last.map_or(0, |last| u64::from(last.position));
         let newest = self.time_index.last().map_err(read_failed)?;

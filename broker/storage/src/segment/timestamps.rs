@@ -71,7 +71,7 @@ impl TimestampSearch<'_> {
         let invalid = |error| segment.scan_failed(error);
         let mut scan = BatchScan::new(segment.file(), position, size, SEQUENTIAL_PIECE_BYTES);
         let damage = segment.damage();
-        while let Some(batch) = scan.next_batch().map_err(invalid)? {
+        while let Some(batch) = scan.next_verified().map_err(invalid)? {
             if let Some(known) =
                 damage.iter().find(|known| known.positions.contains(&batch.position))
             {

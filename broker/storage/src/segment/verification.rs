@@ -23,6 +23,8 @@ pub(crate) struct Findings {
     /// Neighbouring batches agree on another epoch than the log has for them. That is no damage:
     /// Kafka's epochs can go back, and a log remembers only rising ones.
     pub has_own_epochs: bool,
+    /// The file has a bad block, has lost its name, or is not the one that was written.
+    pub needs_new_file: bool,
 }
 
 /// An intact batch, and the end of the one before it.

@@ -97,9 +97,9 @@ impl Round {
     /// Returns the offset before which the log has more to check.
     async fn check(&mut self, log: &Arc<Log>, offset: i64) -> i64 {
         let name = log.topic_partition();
-        let offset = match self.scrubber.check(log, offset, drop).await {
-            Ok(checked) => {
-                let checked = checked.unwrap_or_default();
+        let offset = match self.scrubber.scrub(log, offset, drop).await {
+            Ok(scrubbed) => {
+                let checked = scrubbed.unwrap_or_default().checked;
                 self.credit_bytes -= checked.size_bytes as f64;
                 checked.base_offset
             }

@@ -12,7 +12,7 @@ use ottla_storage::log_manager::LogManager;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::Scrubber;
+use super::{Scrubbed, Scrubber};
 use crate::replication::background::repairs::{damage_of, has_new_damage};
 
 /// A failing disk gives many partitions the same problem.
@@ -67,9 +67,8 @@ impl RequestedScrubs {
         let damage = held.iter().flat_map(|log| damage_of(logs, log.topic_partition()));
         let damage = damage.take(LISTED_RANGES_MAX).collect();
         if let Some(progress) = &mut progress {
-            progress
-                .failures
-                .extend(held.iter().filter_map(|log| loss_of(log)).take(LISTED_FAILURES_MAX));
+            let found = held.iter().flat_map(|log| loss_of(log).into_iter().chain(difference_of(log)));
+            progress.failures.extend(found.take(LISTED_FAILURES_MAX));
         }
         ScrubReport { progress, damage, is_repairing }
     }
@@ -89,6 +88,10 @@ fn loss_of(log: &Log) -> Option<String> {
         .into_iter()
         .find(|lost| lost.first.max(start) < lost.next)?;
     Some(format!("{name} has lost the offsets {} to {}", lost.first, lost.next - 1))
+}
+
+fn difference_of(log: &Log) -> Option<String> {
+    Some(format!("{} {}", log.topic_partition(), log.damage().difference()?))
 }
 
 async fn until_unresponsive(log: &Log) {
@@ -150,16 +153,19 @@ impl Job {
         let checked = tokio::select! {
             biased;
             () = until_unresponsive(&log) => return Err("is on a disk that fails".to_owned()),
-            checked = scrubber.check(&log, self.offset, on_read) => checked,
+            checked = scrubber.scrub(&log, self.offset, on_read) => checked,
         };
         let mut progress = self.progress.lock();
         progress.checked_bytes = before;
         if log.is_closed() {
             return Ok(Some(i64::MAX));
         }
-        let Some(checked) = checked.map_err(|error| format!("cannot be checked: {error}"))? else {
-            return Ok(None);
-        };
+        let scrubbed = checked.map_err(|error| format!("cannot be checked: {error}"))?;
+        let Some(Scrubbed { checked, is_uncompared }) = scrubbed else { return Ok(None) };
+        let failure = format!("{name} was not compared: that takes two replicas that are in sync");
+        if is_uncompared && !progress.failures.contains(&failure) {
+            progress.failures.push(failure);
+        }
         progress.checked_bytes += checked.size_bytes;
         progress.damaged_ranges += checked.damaged_ranges;
         progress.rebuilt_indexes += usize::from(checked.has_new_indexes);

@@ -1,0 +1,38 @@
+//! Says on a segment file itself whose it is. Batches do not name their partition, so a file that
+//! was moved in from another log would pass every checksum.
+//!
+//! The extended attribute `user.ottla.segment` has the CRC-32C of `TOPIC-PARTITION/BASE_OFFSET`, in
+//! 4 bytes, which fit into the inode. A file without it is taken as it is: Kafka's, a plain copy,
+//! and any on a file system without such attributes.
+
+use std::fs::File;
+use std::path::Path;
+
+use ottla_protocol::crc32c;
+use rustix::fs::{XattrFlags, fgetxattr, fsetxattr};
+
+use super::folder_names::{FUTURE_SUFFIX, parse_folder, parse_unique};
+
+const ATTRIBUTE: &str = "user.ottla.segment";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Stamp([u8; 4]);
+
+impl Stamp {
+    /// `None` if the folder is not that of a log, or of a copy that is to replace one.
+    pub(crate) fn new(folder: &Path, base_offset: i64) -> Option<Self> {
+        let name = folder.file_name()?.to_str()?;
+        let log = parse_folder(name).or_else(|| parse_unique(name, FUTURE_SUFFIX))?;
+        Some(Self(crc32c::checksum(format!("{log}/{base_offset}").as_bytes()).to_be_bytes()))
+    }
+
+    pub(super) fn read(file: &File) -> Option<Self> {
+        let mut bytes = [0; 4];
+        (fgetxattr(file, ATTRIBUTE, &mut bytes).ok()? == bytes.len()).then_some(Self(bytes))
+    }
+
+    pub(super) fn write(self, file: &File) {
+        // Without a stamp, only a scrub tells the file from another log's.
+        let _ = fsetxattr(file, ATTRIBUTE, &self.0, XattrFlags::empty());
+    }
+}
