@@ -41,6 +41,7 @@ use tokio::sync::watch;
 
 use crate::handlers::APIS;
 use crate::handlers::shared::context::Parts;
+use crate::handlers::shared::faults::DataFaults;
 use crate::network::memory::MemoryBudget;
 use crate::replication::partition::leading::Leading;
 use crate::telemetry::clients::TelemetryFigures;
@@ -167,6 +168,7 @@ impl Pages for BrokerPages {
         let problems = self.parts.problems.sentences();
         let logs = self.parts.replicas.logs().problems();
         full.chain(logs)
+            .chain(DataFaults::of(&self.parts).warnings(|_| true))
             .chain(impairments::warnings(&self.parts))
             .chain(troubles::slow_disks(&self.parts))
             .chain(self.connection_limits.iter().filter_map(SharedLimits::recent_refusal))

@@ -221,6 +221,11 @@ impl Tiering {
         self.first_evicted().map(|name| format!("the tiered records of {name}: {cause}"))
     }
 
+    /// A partition whose object a read has just found missing or damaged, and a sentence about it.
+    pub(crate) fn recent_loss(&self) -> Option<(TopicPartition, String)> {
+        self.service()?.remote.recent_loss()
+    }
+
     fn first_evicted(&self) -> Option<TopicPartition> {
         let evicted = self.replicas.all().into_iter().filter(|it| it.log().has_remote_part());
         evicted.map(|partition| partition.topic_partition().clone()).min()

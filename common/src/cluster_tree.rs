@@ -26,6 +26,7 @@
 //! | `/brokers/logs/<id>-<page>` | [`LogReport`] |
 //! | `/brokers/logs/<id>-disks` | [`DiskReport`] |
 //! | `/brokers/logs/<id>-impairments` | [`ImpairmentReport`] |
+//! | `/brokers/losses/<topic id>.<n>` | [`PartitionLosses`] |
 //! | `/brokers/configured/<id>` | none; see [`ConfigOverrides::marker_path`] |
 //! | `/brokers/topics/<topic>` | [`TopicAssignment`] |
 //! | `/brokers/topics/<topic>/partitions/<n>/state` | [`PartitionState`] |
@@ -58,6 +59,7 @@ mod configs;
 mod disks;
 mod impairments;
 mod logs;
+mod losses;
 mod mirrors;
 mod moves;
 mod quotas;
@@ -84,6 +86,7 @@ pub use configs::{ConfigKind, ConfigOverrides};
 pub use disks::{DiskCondition, DiskReport, TroubledDisk};
 pub use impairments::{Condition, ImpairmentReport, Impairments, TroubledLink};
 pub use logs::{AwaitedLog, LogHistory, LogPosition, LogReport, ReportedLog};
+pub use losses::{InterruptedTransaction, LostRecords, PartitionLosses, TransactionOutcome};
 pub use mirrors::{CopiedAccess, MirrorLink, MirroredTopic, OwnedTopics, ProducerIdRange};
 pub use moves::{
     BalancePage, Goal, MovePlan, MovePlans, MoveWork, PartitionKey, PlanState, PlannedPartition,
@@ -535,6 +538,7 @@ pub enum TreePath {
     LogReport(BrokerId, u32),
     DiskReport(BrokerId),
     ImpairmentReport(BrokerId),
+    Losses(TopicId, i32),
     /// See [`ConfigOverrides::marker_path`].
     ConfigMarker {
         kind: ConfigKind,
@@ -611,6 +615,10 @@ impl TreePath {
                 let logs = LogReport::parse_name(name).map(|(id, page)| Self::LogReport(id, page));
                 logs.or_else(|| DiskReport::parse_name(name).map(Self::DiskReport))
                     .or_else(|| ImpairmentReport::parse_name(name).map(Self::ImpairmentReport))
+            }
+            ["brokers", "losses", name, "", ..] => {
+                let (id, number) = name.split_once('.')?;
+                Some(Self::Losses(id.parse().ok()?, number.parse().ok()?))
             }
             ["brokers", "topics", topic, "configured", "", ..] => {
                 Some(Self::ConfigMarker { kind: ConfigKind::Topics, name: topic.to_owned() })

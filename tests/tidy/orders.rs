@@ -71,6 +71,7 @@ const OPERATIONS: Order = &[
     ("scrub", &[]),
     ("configs", &["error"]),
     ("history", &["error"]),
+    ("lost_records", &["error"]),
     ("producers", &["error"]),
     ("quotas", &["error"]),
     ("rates", &["error"]),

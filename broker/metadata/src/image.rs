@@ -26,8 +26,8 @@ use imbl::{OrdMap, OrdSet};
 use ottla_common::acl::{AclSet, MembershipSupport, ResourcePattern};
 use ottla_common::cluster_tree::{
     ConfigKind, DEFAULT_ENTITY, DelegationToken, DeletedTopic, Endpoint, Goal, InterBrokerSecret,
-    MovePlans, PartitionKey, ProducerIdBlock, QuotaEntity, RegisteredLogDirs, ReplicaMove,
-    RestoredTopic, TrashedTopic, TreeHistory, TreePath,
+    MovePlans, PartitionKey, PartitionLosses, ProducerIdBlock, QuotaEntity, RegisteredLogDirs,
+    ReplicaMove, RestoredTopic, TrashedTopic, TreeHistory, TreePath,
 };
 use ottla_common::scram::{ScramCredential, ScramMechanism, credential_id};
 use ottla_common::types::{BrokerEpoch, BrokerId, TopicId, Zxid, is_internal_name};
@@ -63,6 +63,8 @@ pub struct MetadataImage {
     pub detached_states: OrdMap<(String, i32), PartitionImage>,
     pub flaws: Flaws,
     pub log_reports: LogReports,
+    /// By topic and partition number.
+    pub losses: OrdMap<(TopicId, i32), Arc<PartitionLosses>>,
     pub mirrors: MirrorImage,
     pub remote: RemoteImage,
     /// `None` until the first plan.

@@ -35,6 +35,7 @@ use crate::replication::background::disk_watch::DiskWatch;
 use crate::replication::background::impairment_watch::ImpairmentWatch;
 use crate::replication::background::isr_changes::IsrKeeper;
 use crate::replication::background::log_audit::{AuditInputs, LogAudit};
+use crate::replication::background::losses::LossKeeper;
 use crate::replication::background::redirection::Redirection;
 use crate::replication::background::repairs::Repairs;
 use crate::replication::background::resignation::{KeptLogs, Resignation};
@@ -196,6 +197,13 @@ pub(crate) fn take_up_duties(
         shutdown: background.clone(),
     };
     background.spawn(Arc::new(repairs).run());
+    let losses = LossKeeper {
+        broker_id: parts.broker_id,
+        admin: parts.admin.clone(),
+        image: parts.image.clone(),
+        replicas: parts.replicas.clone(),
+    };
+    background.spawn(losses.run(background.clone()));
     let scrubber = Scrubber {
         logs: parts.replicas.logs().clone(),
         peers: parts.peers.for_purpose(Purpose::Repairs),

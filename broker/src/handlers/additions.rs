@@ -9,6 +9,7 @@ mod hash;
 mod history;
 mod holds;
 mod lag;
+mod losses;
 mod mirror;
 mod mirror_peer;
 mod moves;
@@ -41,6 +42,7 @@ pub(super) fn describe_cluster(context: Context, request: DescribeClusterRequest
         Some(OwnRequest::Epochs) => epochs::handle(&context, &request),
         Some(OwnRequest::Hash) => hash::handle(context, &request),
         Some(OwnRequest::Scrub) => scrub::handle(&context, &request),
+        Some(OwnRequest::Losses) => losses::handle(context, &request),
         Some(OwnRequest::Moves) => moves::handle(context, &request),
         Some(OwnRequest::Lag) => lag::handle(context, &request),
         Some(OwnRequest::Holds) => holds::handle(context, &request),

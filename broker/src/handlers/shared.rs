@@ -7,6 +7,7 @@ pub(crate) mod config_resources;
 pub mod context;
 pub(crate) mod dedup;
 pub(crate) mod delegation_tokens;
+pub(crate) mod faults;
 pub(crate) mod groups;
 pub(crate) mod noting;
 pub(crate) mod share_groups;

@@ -20,6 +20,8 @@ pub(crate) enum LoadError {
     Read(ErrorCode),
     #[error("damaged batch at offset {offset}: {error}")]
     Batch { offset: i64, error: BatchError },
+    #[error("the outcome of a transaction may be lost (see \"ottla transactions undecided\")")]
+    Undecided,
     #[error("the task failed: {0}")]
     Task(#[from] tokio::task::JoinError),
     /// The shard closed while it loaded.
@@ -45,6 +47,9 @@ pub(crate) fn load<M: StateMachine>(
     read_size: usize,
     is_wanted: impl Fn() -> bool,
 ) -> Result<Loaded, LoadError> {
+    if partition.log().has_uncertain_transactions() {
+        return Err(LoadError::Undecided);
+    }
     let mut offset = partition.log().log_start_offset();
     let end_offset = partition.log().log_end_offset();
     let mut records = 0;

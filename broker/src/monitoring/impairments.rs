@@ -1,17 +1,27 @@
 //! What `/health` and the metrics say about a wrong clock, brokers that cannot be reached, and
-//! replicas that cannot be read.
+//! replicas that cannot be read or have lost records.
 
 use ottla_diagnostics::report::clock_difference;
 
 use super::GaugeFigure;
 use crate::handlers::shared::context::Parts;
+use crate::handlers::shared::faults::DataFaults;
 
 /// A failing disk gives many partitions the same problem.
 const LISTED_LOADS_MAX: usize = 10;
 
-pub(super) fn gauges(parts: &Parts) -> [GaugeFigure; 3] {
-    let found = parts.impairments.load();
+pub(super) fn gauges(parts: &Parts) -> [GaugeFigure; 6] {
+    let (found, faults) = (parts.impairments.load(), DataFaults::of(parts));
     [
+        ("partitions_with_lost_records", "Partitions in the cluster with unacknowledged losses", {
+            faults.partitions_with_losses as f64
+        }),
+        ("undecided_transactions", "Transactions here whose outcome may be lost", {
+            faults.undecided_transactions as f64
+        }),
+        ("differing_replicas", "Replicas here that differ from another, without a majority", {
+            faults.differing_replicas as f64
+        }),
         ("wrong_clock", "Whether no majority of the clocks agrees with this broker's", {
             f64::from(found.clock_ahead_ms.is_some())
         }),

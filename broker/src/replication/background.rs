@@ -8,6 +8,7 @@
 //! - [`redirection`] sends clients to the new leaders while a disk blocks this broker.
 //! - [`clocks`] compares this machine's clock with the others.
 //! - [`scrub`] looks for damage in the logs, and [`repairs`] replaces it from other replicas.
+//! - [`losses`] records in the tree what no replica has any more.
 //! - [`log_audit`] compares the logs with the tree.
 //! - [`housekeeping`] runs the periodic work on the logs.
 
@@ -19,6 +20,7 @@ pub(crate) mod housekeeping;
 pub(crate) mod impairment_watch;
 pub(crate) mod isr_changes;
 pub(crate) mod log_audit;
+pub(crate) mod losses;
 pub(crate) mod redirection;
 pub(crate) mod repairs;
 mod reports;

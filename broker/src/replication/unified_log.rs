@@ -19,12 +19,13 @@ use std::sync::atomic::AtomicI64;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use ottla_bucket::names::PartitionKey;
 use ottla_common::clock::wall_time_ms;
-use ottla_common::cluster_tree::RemoteLog;
+use ottla_common::cluster_tree::{InterruptedTransaction, RemoteLog};
 use ottla_common::types::{TopicId, TopicPartition};
 use ottla_metadata::config::topic::TieringConfig;
 use ottla_storage::dir::log_dirs::LogDir;
 use ottla_storage::error::StorageError;
 use ottla_storage::formats::leader_epochs::EpochEnd;
+use ottla_storage::log::damage::Difference;
 use ottla_storage::log::{Log, ProducerDescription, ProducerFigures};
 use ottla_storage::log_config::LogConfig;
 use ottla_storage::log_manager::LogManager;
@@ -172,6 +173,25 @@ impl UnifiedLog {
     /// The first offset that `read_committed` consumers cannot read.
     pub fn last_stable_offset(&self) -> i64 {
         self.local().last_stable_offset()
+    }
+
+    /// Whether a replay of the log might give a transaction the wrong outcome.
+    pub(crate) fn has_uncertain_transactions(&self) -> bool {
+        self.local().damage().unresolved().has_uncertain_transactions()
+    }
+
+    /// The transactions whose markers may be lost, and that wait for an operator.
+    pub(crate) fn undecided_transactions(&self) -> Vec<InterruptedTransaction> {
+        self.local().damage().unresolved().undecided()
+    }
+
+    pub(crate) fn has_losses(&self) -> bool {
+        self.local().damage().has_losses()
+    }
+
+    /// What a scrub has found another replica to have otherwise.
+    pub(crate) fn difference(&self) -> Option<Difference> {
+        self.local().damage().difference()
     }
 
     pub(super) fn ends(&self) -> Ends {

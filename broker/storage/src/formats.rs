@@ -3,3 +3,4 @@
 pub mod checkpoints;
 pub mod leader_epochs;
 pub mod meta_properties;
+pub(crate) mod unresolved_losses;

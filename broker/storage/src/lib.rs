@@ -48,6 +48,7 @@
 //! | `partition.metadata` | the topic ID | [`checkpoints`] |
 //! | `missing-offsets` | records that the log has lost, or may have | [`checkpoints`] |
 //! | `damaged-offsets` | those of them that await a repair | [`log::damage`] |
+//! | `unresolved-losses` | what is left to do about lost records | `unresolved_losses` |
 //! | `evicted` | earlier records are in the bucket, not deleted | [`log::tier`] |
 //! | `*.deleted`, `*.cleaned`, `*.swap`, `*.tmp` | temporary; see | [`temporary_files`] |
 //!
@@ -77,8 +78,8 @@
 //! never assigns an offset twice: an empty batch takes the place of missing records, and
 //! `missing-offsets` names them until they were fetched from another replica.
 //!
-//! While a log is open, [`scrub`] and verified reads find damage, and [`repair`] replaces it by
-//! another replica's batches.
+//! While a log is open, [`scrub`] and failed or verified reads find damage, and [`repair`] replaces
+//! it by another replica's batches. Where none has them, it puts back the lost transaction markers.
 //!
 //! Whatever makes records disappear goes through [`disk::discard`].
 //!

@@ -29,6 +29,7 @@
 //! - Records are **missing** if the log has lost them and does not await them. Readers pass over
 //!   their placeholder. An empty range of missing records says that the log may have lost its end.
 //! - Awaited records are **given up** when no replica has them. They are missing from then on.
+//! - A transaction is **interrupted** if it is open where missing records begin.
 
 pub(crate) mod append_validation;
 pub(crate) mod cleaning_state;
@@ -341,7 +342,8 @@ impl Log {
     fn read_failed(&self, region: &FileRegion, mut error: std::io::Error) -> StorageError {
         if error.kind() != std::io::ErrorKind::WouldBlock {
             let segments = self.segments.load();
-            let Some(segment) = segments.iter().find(|it| it.file().is_open_as(&region.file)) else {
+            let Some(segment) = segments.iter().find(|it| it.file().is_open_as(&region.file))
+            else {
                 let what = format!("a segment that has left the log cannot be read: {error}");
                 let path = self.folder().to_owned();
                 return self.folder.read_failed(StorageError::Corrupt { path, what });
@@ -450,13 +452,14 @@ impl Log {
     }
 
     /// `read_committed` consumers read up to here: to the high watermark, or to the start of the
-    /// oldest transaction that is open or whose marker is not below the high watermark.
+    /// oldest transaction that is open, or whose marker is lost or not below the high watermark.
     pub fn last_stable_offset(&self) -> i64 {
         // In this order: a transaction that begins in between begins above this high watermark.
         let LogOffsets { start, high_watermark, .. } = self.offsets();
         let first_unstable = self.transactions.first_unstable_offset();
         // The first records of an open transaction may be deleted.
-        high_watermark.min(first_unstable.unwrap_or(high_watermark)).max(start)
+        let first_pending = self.damage().unresolved().first_pending_offset();
+        high_watermark.min(first_unstable.unwrap_or(high_watermark)).min(first_pending).max(start)
     }
 
     /// How many transactions are open here.

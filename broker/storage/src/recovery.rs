@@ -8,6 +8,7 @@
 
 mod damage;
 mod epochs;
+mod evidence;
 mod expected;
 mod gaps;
 mod indexes;
@@ -20,6 +21,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use evidence::Evidence;
 use expected::Expected;
 use ottla_common::types::{TopicId, TopicPartition};
 use tracing::warn;
@@ -39,7 +41,7 @@ use crate::formats::checkpoints::{
     read_ranges, read_topic_id, write_ranges, write_topic_id,
 };
 use crate::formats::leader_epochs::{EpochEntry, LeaderEpochs};
-use crate::log::damage::{DamageRecord, EpochDoubts};
+use crate::log::damage::{DamageRecord, EpochDoubts, Unresolved};
 use crate::log::epoch_note;
 use crate::log::folder::LogFolder;
 use crate::log::producers::{ProducerState, ProducerStateManager, SnapshotFiles};
@@ -93,6 +95,7 @@ pub(super) fn open_in(
     } else {
         epoch_note::take(file_system, &folder, is_from_other_version || !options.is_same_boot)?
     };
+    let evidence = RefCell::new(Evidence::read(file_system, &folder)?);
     let recover = |options| {
         let recovery = Recovery {
             file_system: file_system.clone(),
@@ -103,6 +106,7 @@ pub(super) fn open_in(
             options,
             expected: expected.as_ref(),
             stored_id: &stored_id,
+            evidence: &evidence,
             missing: RefCell::default(),
             repairable: RefCell::default(),
             epochs_checked_until: Cell::new(0),
@@ -126,7 +130,8 @@ pub(super) fn open_in(
                 if is_bad_block(&file.cause) && salvaged.insert(file.path.clone()) =>
             {
                 let topic_id = if let Content::Found(id) = stored_id { Some(id) } else { None };
-                let discard = |reason| Discard::new(dir.trash(), &topic_partition, topic_id, reason);
+                let discard =
+                    |reason| Discard::new(dir.trash(), &topic_partition, topic_id, reason);
                 let has_lost_end = unreadable::salvage(file_system, &file.path, &discard)?;
                 options.may_lack_end |= has_lost_end && !options.was_clean;
             }
@@ -166,6 +171,7 @@ struct Recovery<'a> {
     expected: Option<&'a Expected>,
     /// The content of `partition.metadata`.
     stored_id: &'a Content<TopicId>,
+    evidence: &'a RefCell<Evidence>,
     /// Records that the log has lost.
     missing: RefCell<Vec<OffsetRange>>,
     /// Those of them that another replica can supply without a truncation.
@@ -202,6 +208,7 @@ impl Recovery<'_> {
         let mut contents = temporary_files::resolve(&self.file_system, self.folder, &discard)?;
         self.restore_start(&mut contents)?;
         let mut segments = self.open_segments(&contents)?;
+        self.evidence.borrow_mut().note_segments(&segments);
         self.take_out_replaced(&mut segments)?;
         let (file_system, folder) = (self.file_system.clone(), self.folder.to_owned());
         let mut snapshots = SnapshotFiles::new(file_system, folder, contents.snapshots);
@@ -222,7 +229,9 @@ impl Recovery<'_> {
         // A truncation into damage was interrupted before it wrote the placeholders.
         let lacks_placeholder =
             self.repairable.borrow().iter().any(|range| (range.first..range.next).contains(&end));
-        if self.options.may_lack_end || lacks_placeholder || self.has_lost_ranges.get() {
+        if self.options.may_lack_end {
+            self.note_lost_end(end)?;
+        } else if lacks_placeholder || self.has_lost_ranges.get() {
             self.note_doubtful_end(end)?;
         }
         let has_new_files = is_new || segments.is_empty() || may_be_unsynced;
@@ -242,6 +251,8 @@ impl Recovery<'_> {
             let repairable = self.repairable.borrow();
             write_ranges(&self.file_system, self.folder, DAMAGED_OFFSETS_FILE, &repairable)?;
         }
+        let unresolved = self.evidence.borrow_mut().finish(&missing, self.expected)?;
+        let unresolved = Unresolved::new(unresolved, producers.has_transactions());
         let doubts = self.last_gap.get().into_iter().chain(self.doubted_from.get());
         missing.extend(doubts.map(|first| OffsetRange { first, next: first }));
         let suspects = self.suspects.take();
@@ -259,7 +270,7 @@ impl Recovery<'_> {
             epochs,
             epochs_are_dirty,
             offsets,
-            damage: DamageRecord::new(missing, self.repairable.take(), doubts, end),
+            damage: DamageRecord::new(missing, self.repairable.take(), unresolved, doubts, end),
             start_mark,
         };
         Ok(Recovered { topic_id: self.load_topic_id(start == end)?, has_new_files, log })
@@ -287,7 +298,7 @@ impl Recovery<'_> {
             // The records after the start are lost. The log continues where its readers expect it.
             warn!(folder = %self.folder.display(), start, end, "the log ends before its start");
             if self.options.start_marks == StartMarks::Required {
-                self.note_doubtful_end(start)?;
+                self.note_lost_end(start)?;
             }
             self.take_out(segments)?;
             segments.clear();
@@ -396,7 +407,10 @@ impl Recovery<'_> {
             };
             let mut segment = open()?;
             if segment.file().is_foreign().map_err(segment.error("open"))? {
-                self.take_out_foreign(&segment, contents.base_offsets.last() == Some(&base_offset))?;
+                self.take_out_foreign(
+                    &segment,
+                    contents.base_offsets.last() == Some(&base_offset),
+                )?;
                 segment = open()?;
                 segment.file().write_stamp().map_err(segment.error("open"))?;
             }

@@ -7,6 +7,8 @@
 //! A placeholder that stands for several lost segments is replaced one segment at a time.
 
 mod copies;
+mod markers;
+mod outcomes;
 mod rewriting;
 mod side_files;
 
@@ -30,6 +32,7 @@ use crate::segment::Segment;
 use crate::segment::damage::Extent;
 use copies::{COPY_BYTES, Patch, fetch_patch, may_have_gaps};
 pub use copies::{CopiedBatches, CopyRefusal, WantedBatches, copy_for_repair};
+pub use markers::{reserve_markers, resolve_transactions};
 use side_files::settle_placeholders;
 
 /// Leaves room for one more copy within the 2 GiB that a segment can have.
@@ -42,15 +45,7 @@ pub type CopySource<'a> = &'a dyn Fn(&WantedBatches) -> Result<CopiedBatches, Ob
 /// [`LogDamage::ranges`](crate::log::damage::LogDamage::ranges) says why others remain. Only one
 /// call may run at a time.
 pub fn repair_log(log: &Log, source: CopySource<'_>, pace: Pace<'_>, now_ms: i64) -> usize {
-    let mut repair = Repair {
-        log,
-        source,
-        pace,
-        now_ms,
-        truncations: log.offsets().truncations,
-        obstacles: BTreeMap::new(),
-        repaired: 0,
-    };
+    let mut repair = Repair::new(log, source, pace, now_ms);
     // A rewrite may add a segment, and the log may grow without end.
     let (mut from, last) = (i64::MIN, log.active_base_offset());
     while let Some(segment) = first_segment_in(log, from..=last) {
@@ -123,7 +118,12 @@ struct Repair<'a> {
     repaired: usize,
 }
 
-impl Repair<'_> {
+impl<'a> Repair<'a> {
+    fn new(log: &'a Log, source: CopySource<'a>, pace: Pace<'a>, now_ms: i64) -> Self {
+        let truncations = log.offsets().truncations;
+        Self { log, source, pace, now_ms, truncations, obstacles: BTreeMap::new(), repaired: 0 }
+    }
+
     fn repair_segment(&mut self, segment: &Arc<Segment>) -> Result<(), StorageError> {
         if segment.is_suspect() {
             self.check_suspect(segment)?;
@@ -297,11 +297,11 @@ impl Repair<'_> {
         let survey = self.survey(&placeholder, if is_last { room } else { u64::MAX });
         let Some(Survey { lost, end_offset }) = survey else { return Ok(None) };
         self.obstacles.remove(&placeholder.offsets.start);
-        let writer = self.log.writer()?;
+        let mut writer = self.log.writer()?;
         if self.log.offsets().truncations != self.truncations {
             return Ok(None);
         }
-        lost.iter().try_for_each(|range| self.log.damage().give_up(&writer, *range))?;
+        lost.iter().try_for_each(|range| self.log.damage().give_up(&mut writer, *range))?;
         let has_copies = lost.iter().all(|range| (range.first..range.next) != placeholder.offsets);
         placeholder.offsets.end = end_offset;
         Ok(has_copies.then_some(placeholder))

@@ -10,6 +10,7 @@ pub mod flows;
 pub mod incidents;
 pub mod limits;
 pub mod losses;
+pub mod lost_records;
 pub mod report;
 pub mod scrub;
 pub mod series;

@@ -48,6 +48,8 @@ pub struct HistoryReport {
     pub unusable: Vec<(String, i32)>,
     /// Some of the damage in those.
     pub damage: Vec<DamageReport>,
+    /// Some of the other reasons why acknowledged records cannot be read.
+    pub faults: Vec<Fault>,
     /// Why the broker cannot read the records that its replicas have only in the bucket.
     pub unreadable_bucket: Option<String>,
     /// Unless most clocks agree with the broker's: how far it is ahead of the others.
@@ -64,6 +66,28 @@ pub struct HistoryReport {
     /// The members that are silent or stalled; `None` if that was not asked, or none answers.
     pub coordinators: Option<Vec<CoordinatorReport>>,
     pub losses: Option<LossReport>,
+}
+
+/// Brokers that see the same fault use the same words.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Fault {
+    pub kind: FaultKind,
+    /// A sentence without a capital or a full stop, with the next step.
+    pub text: String,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum FaultKind {
+    MetadataDamaged,
+    TransactionUndecided,
+    ReplicasDiffer,
+    BucketDamaged,
+    RecordsLost,
+    #[default]
+    #[serde(other)]
+    Unknown,
 }
 
 /// Words for [`HistoryReport::clock_ahead_ms`], to follow "the clock is".

@@ -29,6 +29,8 @@ pub enum OperationError {
          Ottla; finish the upgrade, or move replicas with \"ottla topics reassign\""
     )]
     NoMover,
+    #[error("no broker keeps a list of lost records: they are of an earlier version, or not Ottla")]
+    NoLossList,
     #[error("{} partitions are being reassigned: {}; wait for them", .0.len(), first_names(.0))]
     StillMoving(Vec<TopicPartition>),
     #[error("cannot tell if broker {broker} is drained: {error}")]

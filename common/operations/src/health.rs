@@ -11,7 +11,7 @@ use futures_util::future::join_all;
 use ottla_common::kafka_client::ClientError;
 use ottla_common::types::{BrokerId, TopicPartition};
 use ottla_diagnostics::report::{
-    CoordinatorReport, DirReport, HistoryQuery, HistoryReport, clock_difference,
+    CoordinatorReport, DirReport, Fault, FaultKind, HistoryQuery, HistoryReport, clock_difference,
 };
 use ottla_diagnostics::scrub::DamageReport;
 use ottla_diagnostics::wire;
@@ -49,6 +49,7 @@ pub enum HealthProblem {
     WrongClock { broker: BrokerId, ahead_ms: i64 },
     NoOauthKeys(BrokerId),
     NoController,
+    Fault(Fault),
     Offline(TopicPartition),
     UnderReplicated { partition: TopicPartition, missing: Vec<BrokerId> },
     CoordinatorDown { id: u64, address: String },
@@ -77,6 +78,14 @@ impl HealthProblem {
             Self::WrongClock { .. } => "wrong_clock",
             Self::NoOauthKeys(_) => "no_oauth_keys",
             Self::NoController => "no_controller",
+            Self::Fault(fault) => match fault.kind {
+                FaultKind::MetadataDamaged => "metadata_damaged",
+                FaultKind::TransactionUndecided => "transaction_undecided",
+                FaultKind::ReplicasDiffer => "replicas_differ",
+                FaultKind::BucketDamaged => "bucket_damaged",
+                FaultKind::RecordsLost => "records_lost",
+                FaultKind::Unknown => "other",
+            },
             Self::Offline(_) => "offline",
             Self::UnderReplicated { .. } => "under_replicated",
             Self::CoordinatorDown { .. } => "coordinator_down",
@@ -133,6 +142,7 @@ impl fmt::Display for HealthProblem {
                 write!(f, "broker {broker} lacks the OAuth provider's keys, so it accepts no token")
             }
             Self::NoController => f.write_str("there is no controller"),
+            Self::Fault(fault) => f.write_str(&fault.text),
             Self::Offline(partition) => write!(f, "{partition} has no leader"),
             Self::UnderReplicated { partition, missing } => {
                 let missing: Vec<String> = missing.iter().map(ToString::to_string).collect();
@@ -250,10 +260,12 @@ impl HealthReport {
             ..Findings::default()
         };
         let (mut of_brokers, mut partitions) = (Vec::new(), 0);
+        let mut faults = BTreeSet::new();
         for (broker, view) in views {
             match view {
                 Ok(view) => {
                     of_brokers.extend(view.problems(*broker));
+                    faults.extend(&view.history.faults);
                     partitions = partitions.max(findings.add(&view.metadata));
                 }
                 Err(reason) => {
@@ -270,6 +282,7 @@ impl HealthReport {
         problems.extend(findings.down.iter().copied().map(HealthProblem::Down));
         problems.extend(of_brokers);
         problems.extend(findings.lacks_controller.then_some(HealthProblem::NoController));
+        problems.extend(faults.into_iter().cloned().map(HealthProblem::Fault));
         problems.extend(findings.of_partitions());
         Self { brokers: running, partitions, problems }
     }

@@ -16,6 +16,7 @@ pub mod health;
 mod history;
 pub mod lag;
 pub mod losses;
+pub mod lost_records;
 pub mod mirror;
 pub mod moves;
 pub mod offset_reset;

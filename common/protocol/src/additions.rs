@@ -119,6 +119,8 @@ pub enum OwnRequest {
     Hash,
     /// `ScrubRequest` and `ScrubReport`. Needs Describe on the cluster, or Alter to start a scrub.
     Scrub,
+    /// `LossRequest` and `LossListing`. Needs Describe on a topic, or Alter on the cluster to change.
+    Losses,
     /// `MoveRequest` and `MoveReply`. Needs Describe on the cluster, and more for a change.
     Moves,
     /// `Probe`s and `ProbeAnswer`s: a group coordinator asks where partitions start and end.
@@ -152,7 +154,7 @@ enum Sender {
 
 /// The request, its carrier, its tag and its sender. If a carrier has several of these tags, the
 /// first row counts.
-const OWN_REQUESTS: [(OwnRequest, ApiKey, u32, Sender); 19] = [
+const OWN_REQUESTS: [(OwnRequest, ApiKey, u32, Sender); 20] = [
     (OwnRequest::Mirror, ApiKey::DescribeCluster, MIRROR_TAG, Sender::Anyone),
     (OwnRequest::MirrorPeer, ApiKey::DescribeCluster, MIRROR_PEER_TAG, Sender::Broker),
     (OwnRequest::RegistryLog, ApiKey::DescribeCluster, REGISTRY_LOG_TAG, Sender::Broker),
@@ -162,6 +164,7 @@ const OWN_REQUESTS: [(OwnRequest, ApiKey, u32, Sender); 19] = [
     (OwnRequest::Epochs, ApiKey::DescribeCluster, EPOCHS_TAG, Sender::Broker),
     (OwnRequest::Hash, ApiKey::DescribeCluster, HASH_TAG, Sender::Broker),
     (OwnRequest::Scrub, ApiKey::DescribeCluster, SCRUB_TAG, Sender::Anyone),
+    (OwnRequest::Losses, ApiKey::DescribeCluster, LOSSES_TAG, Sender::Anyone),
     (OwnRequest::Moves, ApiKey::DescribeCluster, MOVES_TAG, Sender::Anyone),
     (OwnRequest::Lag, ApiKey::DescribeCluster, LAG_TAG, Sender::Broker),
     (OwnRequest::Holds, ApiKey::DescribeCluster, HOLDS_TAG, Sender::Broker),

@@ -11,8 +11,9 @@ use ottla_common::cluster_tree::{
     AdoptionPhase, BrokerRegistration, BucketOwner, ClusterId, ConfigKind, ConfigOverrides,
     ControllerEpoch, ControllerRegistration, DelegationToken, DeletedTopic, DiskReport,
     FinalizedFeatures, ImpairmentReport, InterBrokerSecret, InvalidValue, LogReport, MovePlans,
-    PartitionState, ProducerIdBlock, ProducerIdRange, QuotaEntity, RESTORED_PATH, ResourceAcls,
-    RestoredSettings, RestoredTopic, TopicAssignment, TrashedTopic, TreeHistory, TreePath,
+    PartitionLosses, PartitionState, ProducerIdBlock, ProducerIdRange, QuotaEntity, RESTORED_PATH,
+    ResourceAcls, RestoredSettings, RestoredTopic, TopicAssignment, TrashedTopic, TreeHistory,
+    TreePath,
 };
 use ottla_common::coordination::protocol::{Change, ChangeKind, SnapshotNode, Stat};
 use ottla_common::types::{BrokerEpoch, BrokerId, TopicId, Zxid};
@@ -135,6 +136,9 @@ impl ImageBuilder {
             TreePath::ImpairmentReport(id) => {
                 let impairments = report(ImpairmentReport::decode(data));
                 self.image.log_reports.impairments.insert(id, impairments);
+            }
+            TreePath::Losses(id, partition) => {
+                self.image.losses.insert((id, partition), Arc::new(PartitionLosses::decode(data)?));
             }
             TreePath::ConfigMarker { kind, name } => {
                 self.image.flaws.markers.insert((kind, name.clone()));
@@ -424,6 +428,7 @@ impl ImageBuilder {
             Some(TreePath::LogReport(id, page)) => {
                 self.image.log_reports.pages.remove(&(id, page));
             }
+            Some(TreePath::Losses(id, partition)) => _ = self.image.losses.remove(&(id, partition)),
             Some(TreePath::ConfigMarker { kind, name }) => {
                 self.image.flaws.markers.remove(&(kind, name.clone()));
                 self.touch_configs(kind, name);

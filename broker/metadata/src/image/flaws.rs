@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 use ottla_common::cluster_tree::{
-    ConfigKind, ConfigOverrides, PartitionState, TopicAssignment, TreePath,
+    ConfigKind, ConfigOverrides, PartitionLosses, PartitionState, TopicAssignment, TreePath,
 };
 use ottla_common::types::Zxid;
 
@@ -88,6 +88,14 @@ impl Flaws {
     /// One sentence for each flaw.
     pub fn sentences(&self) -> impl ExactSizeIterator<Item = String> {
         self.found.iter().map(|((_, path, _), what)| format!("{path} {what}"))
+    }
+
+    /// The same for the flaws that may keep a topic from being served, or hide a loss of records.
+    pub fn grave_sentences(&self) -> impl Iterator<Item = String> {
+        let parents = [TopicAssignment::PARENT, PartitionLosses::PARENT];
+        let is_grave = move |path: &str| parents.iter().any(|parent| path.starts_with(parent));
+        let grave = self.found.iter().filter(move |((_, path, _), _)| is_grave(path));
+        grave.map(|((_, path, _), what)| format!("{path} {what}"))
     }
 
     /// The topics and brokers whose configs have no marker yet.

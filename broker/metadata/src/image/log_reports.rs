@@ -103,6 +103,13 @@ impl MetadataImage {
         self.brokers.get(&broker).is_some_and(|known| known.broker_epoch == broker_epoch)
     }
 
+    /// The topics of which live brokers have logs, and which the tree neither has nor has deleted.
+    pub fn missing_topics(&self) -> BTreeSet<&str> {
+        let pages = self.log_reports.pages.iter();
+        let live = pages.filter(|((broker, _), _)| self.brokers.contains_key(broker));
+        live.flat_map(|(_, page)| &page.missing_topics).map(String::as_str).collect()
+    }
+
     /// Whether a topic's node is lost or wrong although nobody has deleted the topic. Its records
     /// and its groups' offsets may be needed again, and a new topic would displace them.
     pub fn is_topic_missing(&self, name: &str) -> bool {

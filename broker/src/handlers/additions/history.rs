@@ -26,6 +26,7 @@ use super::traffic;
 use crate::handlers::Served;
 use crate::handlers::shared::authorization::{Operation, Resource};
 use crate::handlers::shared::context::Context;
+use crate::handlers::shared::faults::DataFaults;
 use crate::history::now_ms;
 use crate::network::{Close, Reply};
 use crate::replication::background::repairs::damage_of;
@@ -110,6 +111,8 @@ fn report(context: &Context, query: &HistoryQuery) -> HistoryReport {
     let expiry_ms = metrics.certificates.expiry_s().map(|expiry_s| expiry_s.saturating_mul(1000));
     report.certificate_left_ms = expiry_ms.map(|at_ms| at_ms.saturating_sub(wall_time_ms()));
     report.lacks_oauth_keys = context.parts.logins.authenticator.lacks_keys();
+    let is_fault_shown = |topic: Option<&str>| topic.map_or(asker.is_privileged, is_shown);
+    report.faults = DataFaults::of(&context.parts).listed(is_fault_shown);
     if asker.is_privileged {
         let replicas = &context.parts.replicas;
         report.dirs = replicas.logs().dirs().iter().map(|dir| asker.dir(dir)).collect();
@@ -132,6 +135,7 @@ fn report(context: &Context, query: &HistoryQuery) -> HistoryReport {
         report.warnings = replicas.logs().problems();
         report.warnings.extend(context.parts.problems.sentences());
         report.warnings.extend(context.parts.retention.problems());
+        report.warnings.extend(DataFaults::of(&context.parts).warnings(is_fault_shown));
         sample_syncs(&metrics.history, replicas);
         let (syncs, now_ms) = (metrics.history.syncs.lock(), now_ms());
         (report.syncs, report.sync_ms) =

@@ -20,10 +20,10 @@ use ottla_metadata::watcher::ImageHandle;
 use ottla_storage::log::Log;
 use ottla_storage::log::damage::{DamagedRange, Obstacle};
 use ottla_storage::log_manager::LogManager;
-use ottla_storage::repair::{CopiedBatches, WantedBatches, repair_log};
+use ottla_storage::repair::{CopiedBatches, WantedBatches, repair_log, resolve_transactions};
 use tokio::runtime::Handle;
 use tokio::time::MissedTickBehavior;
-use tracing::warn;
+use tracing::{debug, warn};
 
 use crate::metrics::Metrics;
 use crate::peers::Peers;
@@ -144,9 +144,13 @@ impl Repairs {
         let mut due = self.replicas.all();
         due.retain(|partition| {
             let (log, name) = (partition.log().local(), partition.topic_partition());
+            let is_new = || {
+                has_new_damage(&log)
+                    || log.damage().unresolved().can_be_resolved() && !log.damage().is_damaged()
+            };
             log.damage().needs_repair()
                 && !partition.log().is_stalled()
-                && attempts.get(name).is_none_or(|last| last.is_due(has_new_damage(&log)))
+                && attempts.get(name).is_none_or(|last| last.is_due(is_new()))
         });
         due
     }
@@ -175,6 +179,12 @@ impl Repairs {
         };
         let before = log.damage().ranges();
         self.metrics.repaired_ranges.add(repair_log(&log, &source, &pace, wall_time_ms()) as u64);
+        // Until an election has compared the logs, another one may have the missing records.
+        if (partition.is_leader() || partition.follows().is_some())
+            && let Err(error) = resolve_transactions(&log, &pace, wall_time_ms())
+        {
+            debug!(partition = %log.topic_partition(), %error, "cannot put back lost markers yet");
+        }
         let is_news = |range: &DamagedRange| range.obstacle.is_some() && !before.contains(range);
         if let Some(range) = log.damage().ranges().into_iter().find(is_news) {
             warn!("{} {range}", partition.topic_partition());

@@ -16,6 +16,7 @@
 //! records. Leaving an ISR here means leaving the ELR too.
 
 mod refetching;
+mod sole_replicas;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -298,10 +299,12 @@ impl Resignation {
             LastMember::GivesWay,
         )
         .await?;
-        if image.remote.owner.is_some() {
+        let has_bucket = image.remote.owner.is_some();
+        if has_bucket {
             let may_lack_end = |name: &TopicPartition| {
                 let missing = kept.logs.get(name).map(|kept| kept.log.damage().missing_offsets());
                 kept.is_in(name, &outdated)
+                    || kept.is_in(name, &kept.undated)
                     || missing.iter().flatten().any(|range| range.first == range.next)
             };
             self.mark_unclean(those(&|promise| {
@@ -309,6 +312,7 @@ impl Resignation {
             }))
             .await?;
         }
+        sole_replicas::accept_losses(kept, those(&|it| it.is_alone), &outdated, has_bucket).await;
         let unreadable = those(&|promise| promise.found == Found::Unreadable);
         if !unreadable.is_empty() {
             let count = unreadable.len();

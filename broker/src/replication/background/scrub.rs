@@ -135,7 +135,8 @@ impl Scrubber {
     /// `None` if the log has no other replicas.
     fn counterparts(&self, log: &Log) -> Option<Vec<BrokerId>> {
         let image = self.image.load();
-        let state = image.topic_by_id(log.topic_id()?)?.partition(log.topic_partition().partition)?;
+        let state =
+            image.topic_by_id(log.topic_id()?)?.partition(log.topic_partition().partition)?;
         (state.replicas.len() > 1).then(|| counterparts(state, self.peers.own_id()))
     }
 

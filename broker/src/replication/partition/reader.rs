@@ -196,7 +196,9 @@ impl Partition {
             }
             // Clients retry a storage error, but report CORRUPT_MESSAGE to the application. The
             // repair logs the damage.
-            Err(LogReadError::Storage(StorageError::Corrupt { .. } | StorageError::Unreadable(_))) => {
+            Err(LogReadError::Storage(
+                StorageError::Corrupt { .. } | StorageError::Unreadable(_),
+            )) => {
                 let is_client =
                     reader != Reader::Follower && matches!(purpose, ReadPurpose::Fetch(_));
                 let is_final = is_client && log.damage().is_beyond_repair(offset);

@@ -27,6 +27,8 @@ pub(crate) struct Remote {
     timeout: Mutex<Duration>,
     is_wrong: AtomicBool,
     failure: Mutex<Option<(Instant, String)>>,
+    /// The last failure for which the bucket has answered, and lacks records.
+    loss: Mutex<Option<(Instant, TopicPartition, String)>>,
 }
 
 impl Remote {
@@ -40,6 +42,7 @@ impl Remote {
             timeout: Mutex::new(timeout),
             is_wrong,
             failure,
+            loss: Mutex::default(),
         }
     }
 
@@ -89,9 +92,17 @@ impl Remote {
     pub(super) fn failed(&self, partition: &TopicPartition, error: &BucketError) -> ErrorCode {
         if *error != BucketError::Outdated {
             let sentence = format!("cannot read {partition} from the bucket: {error}");
+            if error.is_loss() {
+                *self.loss.lock() = Some((Instant::now(), partition.clone(), sentence.clone()));
+            }
             *self.failure.lock() = Some((Instant::now(), sentence));
         }
         ErrorCode::KafkaStorageError
+    }
+
+    pub(crate) fn recent_loss(&self) -> Option<(TopicPartition, String)> {
+        let (at, partition, sentence) = self.loss.lock().clone()?;
+        (at.elapsed() < FAILURE_SHOWN).then_some((partition, sentence))
     }
 
     pub(crate) fn recent_failure(&self) -> Option<String> {

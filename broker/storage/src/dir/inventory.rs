@@ -4,7 +4,8 @@
 //! too, and a segment without aborted transactions has no `.txnindex`.
 //!
 //! The file is text: a line with the version and, after a clean stop, the broker epoch; a line for
-//! each log, and one for its producer snapshots if it has any; and the CRC-32C of all that.
+//! each log, and one each for its producer snapshots and its aborted transactions if it has any;
+//! and the CRC-32C of all that.
 //! `.kafka_cleanshutdown` names the same epoch unless another program has used the directory since.
 
 use std::collections::BTreeMap;
@@ -26,6 +27,8 @@ pub(crate) const EARLIER_FILES: [&str; 2] = ["segments-at-shutdown", "segments-t
 
 /// Stands in the place of the topic ID, so that earlier versions skip the line.
 const SNAPSHOTS_WORD: &str = "snapshots";
+/// Likewise. Alone in the second line, it says that logs without such a line have aborted nothing.
+const ABORTED_WORD: &str = "aborted";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct KnownSegment {
@@ -50,6 +53,9 @@ pub(crate) struct KnownLog {
     pub segments: Vec<KnownSegment>,
     /// The CRCs of the producer snapshots, by offset. A snapshot does not say whose it is.
     pub snapshots: BTreeMap<i64, u32>,
+    /// For each segment that has aborted transactions before the recovery point, their checksum.
+    /// `None` in the inventory of an earlier version.
+    pub aborted: Option<BTreeMap<i64, u32>>,
 }
 
 impl KnownLog {
@@ -139,7 +145,7 @@ impl Inventory {
         logs: impl Iterator<Item = (&'a TopicPartition, KnownLog)>,
     ) -> Result<(), StorageError> {
         let mut state = self.state.lock();
-        let mut text = format!("0 {broker_epoch}\n");
+        let mut text = format!("0 {broker_epoch}\n{ABORTED_WORD}\n");
         // Of two lines for one log, the later one counts.
         state.logs.iter().for_each(|(name, log)| write_line(&mut text, name, log));
         logs.for_each(|(name, log)| write_line(&mut text, name, &log));
@@ -166,6 +172,7 @@ fn write_line(text: &mut String, name: &TopicPartition, log: &KnownLog) {
         epochs_checksum,
         segments,
         snapshots,
+        aborted,
     } = log;
     let _ = write!(text, "{topic} {partition} {topic_id} ");
     let _ = write!(text, "{log_start_offset} {recovery_point} {epochs_checksum:x}");
@@ -176,12 +183,17 @@ fn write_line(text: &mut String, name: &TopicPartition, log: &KnownLog) {
         }
     }
     text.push('\n');
-    if !snapshots.is_empty() {
-        let _ = write!(text, "{topic} {partition} {SNAPSHOTS_WORD}");
-        for (offset, crc) in snapshots {
-            let _ = write!(text, " {offset}:{crc:x}");
+    // No segment has this checksum, so a log whose aborted transactions are unknown stays so.
+    let unknown = || segments.iter().map(|segment| (segment.base_offset, 0)).collect();
+    let aborted = aborted.clone().unwrap_or_else(unknown);
+    for (word, checksums) in [(SNAPSHOTS_WORD, snapshots), (ABORTED_WORD, &aborted)] {
+        if !checksums.is_empty() {
+            let _ = write!(text, "{topic} {partition} {word}");
+            for (offset, crc) in checksums {
+                let _ = write!(text, " {offset}:{crc:x}");
+            }
+            text.push('\n');
         }
-        text.push('\n');
     }
 }
 
@@ -194,30 +206,36 @@ fn parse(content: &[u8]) -> Option<(i64, KnownLogs)> {
     }
     let mut lines = text.lines();
     let broker_epoch = lines.next()?.strip_prefix("0 ")?.parse().ok()?;
+    let lists_aborted = lines.clone().next() == Some(ABORTED_WORD);
     let mut logs = KnownLogs::new();
     // A folder with a blank in its name is no topic's, and is left out.
     for line in lines {
-        logs.extend(parse_line(line));
-        if let Some((name, snapshots)) = parse_snapshots(line)
+        if let Some((name, log)) = parse_line(line) {
+            logs.insert(name, KnownLog { aborted: lists_aborted.then(BTreeMap::new), ..log });
+        } else if let Some((name, word, checksums)) = parse_checksums(line)
             && let Some(log) = logs.get_mut(&name)
         {
-            log.snapshots = snapshots;
+            match word {
+                SNAPSHOTS_WORD => log.snapshots = checksums,
+                ABORTED_WORD => log.aborted = Some(checksums),
+                _ => {}
+            }
         }
     }
     Some((broker_epoch, logs))
 }
 
-fn parse_snapshots(line: &str) -> Option<(TopicPartition, BTreeMap<i64, u32>)> {
+fn parse_checksums(line: &str) -> Option<(TopicPartition, &str, BTreeMap<i64, u32>)> {
     let mut words = line.split(' ');
-    let (topic, partition) = (words.next()?, words.next()?);
-    words.next().filter(|word| *word == SNAPSHOTS_WORD)?;
-    let snapshot = |word: &str| {
+    let (topic, partition, kind) = (words.next()?, words.next()?, words.next()?);
+    let checksum = |word: &str| {
         let (offset, crc) = word.split_once(':')?;
         Some((offset.parse().ok()?, u32::from_str_radix(crc, 16).ok()?))
     };
     Some((
         TopicPartition::new(topic, partition.parse().ok()?),
-        words.map(snapshot).collect::<Option<_>>()?,
+        kind,
+        words.map(checksum).collect::<Option<_>>()?,
     ))
 }
 
@@ -240,6 +258,7 @@ fn parse_line(line: &str) -> Option<(TopicPartition, KnownLog)> {
         epochs_checksum: u32::from_str_radix(words.next()?, 16).ok()?,
         segments: words.map(segment).collect::<Option<_>>()?,
         snapshots: BTreeMap::new(),
+        aborted: None,
     };
     Some((name, log))
 }

@@ -67,7 +67,15 @@ impl<'a> DeviceFile<'a> {
         let memory = vec![0; WINDOW_BYTES + BLOCK_BYTES];
         let window = RefCell::new(Window { memory, position: None, filled: 0..0 });
         let (path, file_system) = (path.to_owned(), file_system.clone());
-        Self { file, path, file_system, pace, window, is_displaced: false, bad_end: Cell::new(None) }
+        Self {
+            file,
+            path,
+            file_system,
+            pace,
+            window,
+            is_displaced: false,
+            bad_end: Cell::new(None),
+        }
     }
 
     /// Whether the file has lost its name, or reads have met a bad block. Writing over it would

@@ -215,7 +215,9 @@ impl FileSystem {
         let mut content = Vec::new();
         let read = self.before_read(&file, 0, usize::MAX);
         match read.and_then(|()| io::Read::read_to_end(&mut file, &mut content)) {
-            Err(error) if self.activity.bad_files.tolerates(path, &error) => Ok(Some(FILLER.into())),
+            Err(error) if self.activity.bad_files.tolerates(path, &error) => {
+                Ok(Some(FILLER.into()))
+            }
             read => read.map(|_| Some(content)),
         }
     }

@@ -148,7 +148,7 @@ fn parse_lines<const FIELDS: usize, T>(
     Ok(entries)
 }
 
-fn read<T>(
+pub(super) fn read<T>(
     file_system: &FileSystem,
     path: &Path,
     parse: impl FnOnce(&[u8]) -> Result<T, String>,

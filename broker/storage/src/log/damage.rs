@@ -3,6 +3,7 @@
 
 mod freshness;
 mod losses;
+mod unresolved;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -19,6 +20,8 @@ use crate::segment::Segment;
 pub use crate::segment::damage::Difference;
 use freshness::Freshness;
 use losses::Losses;
+pub use unresolved::LogLosses;
+pub(crate) use unresolved::Unresolved;
 
 /// Why a repair has failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -62,6 +65,7 @@ pub fn start_before_losses(start: i64, missing: &[OffsetRange]) -> i64 {
 #[derive(Debug)]
 pub(crate) struct DamageRecord {
     losses: Losses,
+    unresolved: Unresolved,
     /// Why the last repair has left damage, by its first offset.
     obstacles: Mutex<BTreeMap<i64, Obstacle>>,
     doubts: EpochDoubts,
@@ -81,11 +85,13 @@ impl DamageRecord {
     pub(crate) fn new(
         missing: Vec<OffsetRange>,
         repairable: Vec<OffsetRange>,
+        unresolved: Unresolved,
         doubts: EpochDoubts,
         log_end_offset: i64,
     ) -> Self {
-        let (losses, freshness) = (Losses::new(missing, repairable), Freshness::new(log_end_offset));
-        Self { losses, obstacles: Mutex::default(), doubts, freshness }
+        let (losses, freshness) =
+            (Losses::new(missing, repairable), Freshness::new(log_end_offset));
+        Self { losses, unresolved, obstacles: Mutex::default(), doubts, freshness }
     }
 }
 
@@ -97,6 +103,10 @@ pub struct LogDamage<'a> {
 impl<'a> LogDamage<'a> {
     pub(super) fn of(log: &'a Log) -> Self {
         Self { log }
+    }
+
+    pub fn unresolved(&self) -> LogLosses<'a> {
+        LogLosses::of(self.log)
     }
 
     pub fn is_damaged(&self) -> bool {
@@ -113,7 +123,9 @@ impl<'a> LogDamage<'a> {
         let needs_repair = |segment: &Segment| {
             segment.is_damaged() || segment.is_suspect() || segment.condition().needs_new_file()
         };
-        self.has_repairable_loss() || self.log.segments.load().iter().any(|it| needs_repair(it))
+        self.has_repairable_loss()
+            || self.unresolved().has_open_questions()
+            || self.log.segments.load().iter().any(|it| needs_repair(it))
     }
 
     /// The first that the scrub has found, and that no majority decides.

@@ -8,6 +8,7 @@ use super::Log;
 use super::damage::start_before_losses;
 use crate::dir::inventory::{KnownLog, KnownSegment};
 use crate::segment::Segment;
+use crate::segment::aborted_index::checksum_before;
 
 /// What the next start is to find of a log.
 pub(crate) fn entry_of(log: &Log) -> (&TopicPartition, KnownLog) {
@@ -23,7 +24,13 @@ pub(crate) fn entry_of(log: &Log) -> (&TopicPartition, KnownLog) {
     let is_at_first = segments.first().is_some_and(|first| first.base_offset() == offsets.start);
     let lost = if is_at_first { log.damage().missing_offsets() } else { Vec::new() };
     let log_start_offset = start_before_losses(offsets.start, &lost);
+    let aborted = segments.iter().filter_map(|segment| {
+        let checksum =
+            checksum_before(segment.state().read().aborted.entries(), offsets.recovery_point);
+        Some((segment.base_offset(), checksum?))
+    });
     let known = KnownLog {
+        aborted: Some(aborted.collect()),
         topic_id: log.topic_id().unwrap_or_default(),
         log_start_offset,
         recovery_point: offsets.recovery_point,

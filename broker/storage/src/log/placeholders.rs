@@ -18,13 +18,17 @@ pub(crate) fn empty_batch(
     epochs: &LeaderEpochs,
     options: BatchOptions,
 ) -> Result<Bytes, BatchError> {
-    // The epochs begin at the log's start, which may be inside the first segment.
-    let oldest = epochs.entries().first().map(|entry| entry.leader_epoch);
-    let partition_leader_epoch = epochs.epoch_for_offset(offsets.first).or(oldest).unwrap_or(-1);
+    let partition_leader_epoch = epoch_of_lost(offsets.first, epochs);
     let options = BatchOptions { base_offset: offsets.first, partition_leader_epoch, ..options };
     let mut builder = BatchBuilder::new(options);
     builder.set_last_offset(offsets.next - 1)?;
     builder.build()
+}
+
+pub(crate) fn epoch_of_lost(offset: i64, epochs: &LeaderEpochs) -> i32 {
+    // The epochs begin at the log's start, which may be inside the first segment.
+    let oldest = epochs.entries().first().map(|entry| entry.leader_epoch);
+    epochs.epoch_for_offset(offset).or(oldest).unwrap_or(-1)
 }
 
 /// A batch that compaction has emptied keeps its timestamp and its producer.

@@ -144,6 +144,13 @@ impl ProducerStateManager {
         entry.is_some_and(|entry| !gaps_before_offset.is_some_and(|at| entry.wrote_only_before(at)))
     }
 
+    /// Whether a producer that the log remembers has used transactions.
+    pub(crate) fn has_transactions(&self) -> bool {
+        // Only markers set the coordinator epoch.
+        let mut entries = self.entries().map(|(_, entry)| entry);
+        entries.any(|it| it.coordinator_epoch >= 0 || it.current_txn_first_offset.is_some())
+    }
+
     pub(crate) fn describe(&self) -> Vec<ProducerDescription> {
         let entries = self.entries();
         entries.map(|(producer_id, entry)| ProducerDescription::of(producer_id, entry)).collect()

@@ -59,6 +59,10 @@ impl Recovery<'_> {
         let next = next.map_err(segment.error("read"))?;
         let is_followed = next.is_some() || !later.is_empty();
         let invalid = failure.position..next.map_or(length, |next| next.position);
+        let claimed = BatchScan::new(segment.file(), invalid.start, invalid.end, 0).next_batch();
+        if let Some(batch) = claimed.ok().flatten().filter(|batch| batch.end() == invalid.end) {
+            self.evidence.borrow_mut().note_damaged_batch(&batch);
+        }
         let is_altered =
             is_altered(segment, invalid, next.is_some()).map_err(segment.error("read"))?;
         // The bytes were once complete if they are known to have been on disk, or if something
@@ -67,7 +71,9 @@ impl Recovery<'_> {
         // duplicate.
         let was_whole = end_offset < self.whole_until()
             || is_followed && (self.options.was_clean || self.options.is_same_boot || is_altered);
-        if !was_whole && (next.is_some() || is_altered) {
+        if !was_whole && is_altered {
+            self.note_lost_end(end_offset)?;
+        } else if !was_whole && next.is_some() {
             self.note_doubtful_end(end_offset)?;
         }
         let (file, position) = (segment.file().path().display(), failure.position);
@@ -202,6 +208,13 @@ impl Recovery<'_> {
         self.add_missing(doubt)
     }
 
+    /// [`Recovery::note_doubtful_end`] after damage. Unlike what a power cut takes, the records may
+    /// have been acknowledged, so the loss is reported if this log comes to lead.
+    pub(super) fn note_lost_end(&self, end: i64) -> Result<(), StorageError> {
+        self.evidence.borrow_mut().note_lost_end(end)?;
+        self.note_doubtful_end(end)
+    }
+
     pub(super) fn doubt_from(&self, offset: i64) {
         self.doubted_from.update(|first| Some(first.map_or(offset, |first| first.min(offset))));
     }
@@ -228,6 +241,7 @@ impl Recovery<'_> {
         }
         let (folder, first, last) = (self.folder.display(), lost.first, lost.next - 1);
         error!(%folder, first, last, "records are missing that the log once had");
+        self.evidence.borrow_mut().note_gap(lost)?;
         self.add_missing(lost)
     }
 
@@ -281,7 +295,7 @@ impl Recovery<'_> {
             "the file was written for another partition or offset: moving it to the trash"
         );
         if is_last && !self.options.was_clean {
-            self.note_doubtful_end(base_offset)?;
+            self.note_lost_end(base_offset)?;
         }
         let mut discard = self.discard(Reason::Repair { valid_until: base_offset });
         let Some(renamed) = discard.segment(file, base_offset..base_offset)? else { return Ok(()) };

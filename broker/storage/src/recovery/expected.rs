@@ -2,12 +2,15 @@
 //! inventory is up to a checkpoint old, so a difference only means that files have to be read.
 //! Records count as lost only where offsets are missing.
 
+use std::collections::BTreeMap;
+
 use ottla_common::types::TopicId;
 
 use crate::dir::inventory::{KnownLog, KnownSegment};
 use crate::dir::open_options::OpenOptions;
 use crate::formats::leader_epochs::LeaderEpochs;
 use crate::segment::Segment;
+use crate::segment::aborted_index::{AbortedEntry, checksum_before};
 
 pub(super) struct Expected {
     log: KnownLog,
@@ -73,6 +76,22 @@ impl Expected {
     /// The CRCs of the producer snapshots that no truncation has replaced, by offset.
     pub(crate) fn snapshots(&self) -> impl Iterator<Item = (i64, u32)> {
         self.log.snapshots.range(..=self.unchanged_until).map(|(offset, crc)| (*offset, *crc))
+    }
+
+    /// The offset up to which the `found` entries, by segment, are all aborted transactions from
+    /// `offset` on.
+    pub(crate) fn aborted_known_until(
+        &self,
+        offset: i64,
+        found: &BTreeMap<i64, Vec<AbortedEntry>>,
+    ) -> i64 {
+        let Some(checksums) = &self.log.aborted else { return 0 };
+        let mut later = self.log.segments.iter().filter(|known| known.end_offset > offset);
+        let changed = later.find(|KnownSegment { base_offset, .. }| {
+            let entries = found.get(base_offset).map_or(&[][..], Vec::as_slice);
+            checksum_before(entries, self.log.recovery_point) != checksums.get(base_offset).copied()
+        });
+        changed.map_or(i64::MAX, |known| known.base_offset).min(self.unchanged_until)
     }
 
     /// The offset up to which these epochs are known to be right; `None` if all are.

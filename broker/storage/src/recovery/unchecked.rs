@@ -35,6 +35,9 @@ impl Recovery<'_> {
             true => first_segment.end_offset(),
             false => first_segment.base_offset(),
         };
+        if !resumed && (self.options.was_clean || self.options.is_distrusting) {
+            self.evidence.borrow_mut().note_snapshots(snapshots)?;
+        }
         // Later snapshots may describe batches that are about to be cut.
         snapshots.remove_if(|offset| offset > known_end)?;
         let replayed =

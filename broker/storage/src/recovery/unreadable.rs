@@ -16,7 +16,8 @@ pub(super) fn salvage<'a>(
 ) -> Result<bool, StorageError> {
     let failed = || StorageError::io("copy the readable blocks of", path);
     let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-    let (aside, folder) = (path.with_file_name(format!("{name}.tmp")), path.parent().unwrap_or(path));
+    let (aside, folder) =
+        (path.with_file_name(format!("{name}.tmp")), path.parent().unwrap_or(path));
     let device = DeviceFile::open(file_system, path, &|_| true).map_err(failed())?;
     let length = device.length().map_err(failed())?;
     let written = file_system.open(&aside).and_then(|file| {

@@ -57,7 +57,7 @@ pub(super) fn settle_placeholders(log: &Log) -> Result<(), StorageError> {
 }
 
 /// Returns `false` if the log has changed meanwhile. Appends wait only for the last batches.
-fn replay_from(log: &Log, offset: i64) -> Result<bool, StorageError> {
+pub(super) fn replay_from(log: &Log, offset: i64) -> Result<bool, StorageError> {
     let mut writer = log.writer()?;
     let (segments, truncations) = (log.segments().load_full(), log.offsets().truncations);
     let Some(mut segment) = segments_from(&segments, offset).first().cloned() else {

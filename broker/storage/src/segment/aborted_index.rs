@@ -50,6 +50,16 @@ impl AbortedEntry {
     }
 }
 
+/// A checksum, never 0, of the entries whose markers lie before `offset`; `None` if there are none.
+pub(crate) fn checksum_before(entries: &[AbortedEntry], offset: i64) -> Option<u32> {
+    let before = entries.iter().filter(|entry| entry.last_offset < offset);
+    let checksum = before.fold(None, |crc, entry| {
+        let fields = [entry.producer_id, entry.first_offset, entry.last_offset];
+        Some(crc32c::append(crc.unwrap_or(0), fields.map(i64::to_be_bytes).as_flattened()))
+    });
+    checksum.map(|crc| crc.max(1))
+}
+
 /// The index of one segment. All entries are in memory, since they are few.
 #[derive(Debug)]
 pub struct AbortedIndex {

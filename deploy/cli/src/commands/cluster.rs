@@ -4,6 +4,7 @@ mod balance;
 mod drain;
 mod healing;
 mod health;
+mod losses;
 mod moves;
 mod status;
 
@@ -25,6 +26,8 @@ pub(crate) enum ClusterCommand {
     Status,
     /// Check that all brokers answer and all replicas are in sync; exit with 1 if not.
     Health(health::HealthArguments),
+    /// List the records that no replica has any more, or acknowledge their loss.
+    Losses(losses::LossesArguments),
     /// Even out replicas, leaders and bytes over the brokers, with the fewest moves.
     Balance(balance::BalanceArguments),
     /// Move all replicas to other brokers, and place no new ones on this broker.
@@ -75,6 +78,9 @@ pub(crate) async fn run(context: &Context, command: ClusterCommand) -> anyhow::R
     match command {
         ClusterCommand::Status => status::print(context.output, &admin().await?).await,
         ClusterCommand::Health(arguments) => health::run(context, &arguments).await,
+        ClusterCommand::Losses(arguments) => {
+            losses::run(context.output, &admin().await?, &arguments).await
+        }
         ClusterCommand::Balance(arguments) => balance::run(context, &arguments).await,
         ClusterCommand::Drain { broker, no_wait, throttle } => {
             drain::drain(context, BrokerId(broker), throttle, !no_wait).await

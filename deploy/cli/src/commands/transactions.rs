@@ -1,7 +1,8 @@
 //! `ottla transactions`: what transaction coordinators and partition leaders know of transactions.
-//! Aborting has a file of its own.
+//! Aborting and deciding have files of their own.
 
 pub(crate) mod abort;
+mod undecided;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,6 +40,10 @@ pub(crate) enum TransactionsCommand {
     FindHanging(FindHangingArguments),
     /// Abort the open transaction of a transactional ID, or a hanging transaction.
     Abort(AbortArguments),
+    /// List the transactions whose commit or abort may have been lost with damaged records.
+    Undecided,
+    /// Say how such a transaction has ended, so that consumers can read past it.
+    Decide(undecided::DecideArguments),
 }
 
 /// Flags of `ottla transactions list`.
@@ -96,6 +101,10 @@ pub(crate) async fn run(context: &Context, command: TransactionsCommand) -> anyh
             find_hanging(output, &admin, &arguments).await
         }
         TransactionsCommand::Abort(arguments) => abort::run(output, &admin, &arguments).await,
+        TransactionsCommand::Undecided => undecided::list(output, &admin).await,
+        TransactionsCommand::Decide(arguments) => {
+            undecided::decide(output, &admin, &arguments).await
+        }
     }
 }
 

@@ -49,7 +49,8 @@ impl HashRequest {
         let held = replicas.partition(&self.topic, self.partition).ok();
         let held = held.filter(|held| held.topic_id() == self.topic_id && !held.log().is_stalled());
         let reply = held.map_or(HashReply::Unavailable, |held| {
-            hash_of(&held.log().local(), &self.offsets).map_or(HashReply::Incomparable, HashReply::Hash)
+            hash_of(&held.log().local(), &self.offsets)
+                .map_or(HashReply::Incomparable, HashReply::Hash)
         });
         let unknown_tagged_fields = vec![json_field(HASH_TAG, &reply)];
         DescribeClusterResponse { unknown_tagged_fields, ..Default::default() }

@@ -67,7 +67,8 @@ impl RequestedScrubs {
         let damage = held.iter().flat_map(|log| damage_of(logs, log.topic_partition()));
         let damage = damage.take(LISTED_RANGES_MAX).collect();
         if let Some(progress) = &mut progress {
-            let found = held.iter().flat_map(|log| loss_of(log).into_iter().chain(difference_of(log)));
+            let found =
+                held.iter().flat_map(|log| loss_of(log).into_iter().chain(difference_of(log)));
             progress.failures.extend(found.take(LISTED_FAILURES_MAX));
         }
         ScrubReport { progress, damage, is_repairing }

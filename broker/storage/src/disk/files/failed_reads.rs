@@ -67,7 +67,9 @@ impl DataFile {
 
     pub(crate) fn whereabouts(&self) -> io::Result<Whereabouts> {
         let found = match self.path.metadata() {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Whereabouts::Removed),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                return Ok(Whereabouts::Removed);
+            }
             found => found?,
         };
         let held = match self.handle() {

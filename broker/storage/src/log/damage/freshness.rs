@@ -52,7 +52,11 @@ impl LogDamage<'_> {
 
     /// Copies the region of a read, and verifies it unless the read has. That costs little beside
     /// the copy, and an append may have fetched the last page of fresh records from the disk.
-    pub fn copy_verified(&self, read: &LogRead, region: &FileRegion) -> Result<Bytes, StorageError> {
+    pub fn copy_verified(
+        &self,
+        read: &LogRead,
+        region: &FileRegion,
+    ) -> Result<Bytes, StorageError> {
         let bytes = self.log.copy_region(region)?;
         if read.is_verified || !self.log.dir().verifies_cold_reads() {
             return Ok(bytes);
@@ -60,7 +64,8 @@ impl LogDamage<'_> {
         let (mut offset, mut size) = (read.first_offset, 0);
         for batch in batches(bytes.clone()).map_while(Result::ok) {
             let header = &batch.header;
-            let is_in_place = header.base_offset >= offset && header.next_offset() <= read.next_offset;
+            let is_in_place =
+                header.base_offset >= offset && header.next_offset() <= read.next_offset;
             if !is_in_place || batch.validate().is_err() || self.has_wrong_epoch(header) {
                 break;
             }

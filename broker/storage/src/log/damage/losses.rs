@@ -72,6 +72,11 @@ impl LogDamage<'_> {
         if self.is_awaiting_repair() { ranges.missing.clone() } else { ranges.all() }
     }
 
+    /// Whether the log has missing records, or anything is left to do about earlier ones.
+    pub fn has_losses(&self) -> bool {
+        !self.losses().ranges.lock().missing.is_empty() || !self.unresolved().is_empty()
+    }
+
     /// Whether the log has lost all records that it once had, and has no new ones.
     pub fn has_lost_all(&self) -> bool {
         let (missing, offsets) = (self.missing_offsets(), self.log.offsets());
@@ -180,10 +185,7 @@ impl LogDamage<'_> {
     }
 
     fn await_with(&self, writer: &mut LogWriter) {
-        // Only markers set the coordinator epoch.
-        let has_markers =
-            writer.producers().entries().any(|(_, entry)| entry.coordinator_epoch >= 0);
-        let has_transactions = has_markers || self.log.open_transactions() > 0;
+        let has_transactions = writer.producers().has_transactions();
         self.losses().may_lack_markers.fetch_or(has_transactions, Ordering::SeqCst);
         self.losses().is_awaiting.store(self.has_repairable_loss(), Ordering::SeqCst);
     }
@@ -213,6 +215,10 @@ impl LogDamage<'_> {
         match self.awaited_offsets().first() {
             Some(range) if self.losses().may_lack_markers.load(Ordering::SeqCst) => {
                 Err(self.awaiting(*range))
+            }
+            _ if self.unresolved().may_lack_markers() => {
+                let what = "its lost records may include transaction markers".to_owned();
+                Err(StorageError::Corrupt { path: self.log.folder().to_owned(), what })
             }
             _ => Ok(()),
         }
@@ -279,9 +285,10 @@ impl LogDamage<'_> {
     /// No replica has these records, so readers may pass over them.
     pub(crate) fn give_up(
         &self,
-        writer: &LogWriter,
+        writer: &mut LogWriter,
         lost: OffsetRange,
     ) -> Result<(), StorageError> {
+        self.unresolved().change(writer, |losses| losses.note_gap(lost))?;
         self.change_losses(writer, |ranges| {
             ranges.repairable.retain(|range| *range != lost);
             ranges.missing.retain(|range| *range != lost);
@@ -296,12 +303,31 @@ impl LogDamage<'_> {
     }
 
     pub(crate) fn give_up_unawaited(&self) -> Result<(), StorageError> {
-        let writer = self.log.writer()?;
+        let mut writer = self.log.writer()?;
         if self.is_awaiting_repair() || !self.has_repairable_loss() {
             return Ok(());
         }
+        let gaps = self.losses().ranges.lock().repairable.clone();
+        self.unresolved()
+            .change(&mut writer, |losses| gaps.into_iter().for_each(|gap| losses.note_gap(gap)))?;
         self.change_losses(&writer, |ranges| {
             *ranges = Ranges { missing: ranges.all(), repairable: Vec::new() };
+        })
+    }
+
+    /// Markers are about to take the offsets of a missing range from `next` on.
+    pub(crate) fn shorten_missing(
+        &self,
+        writer: &LogWriter,
+        lost: OffsetRange,
+        next: i64,
+    ) -> Result<(), StorageError> {
+        self.change_losses(writer, |ranges| {
+            ranges.missing.retain_mut(|range| {
+                let is_meant = *range == lost;
+                range.next = if is_meant { next } else { range.next };
+                !is_meant || range.first < next
+            });
         })
     }
 

@@ -64,6 +64,10 @@ impl SnapshotFiles {
         }))
     }
 
+    pub(crate) fn newest(&self) -> Option<i64> {
+        self.offsets.keys().next_back().copied()
+    }
+
     pub fn contains(&self, offset: i64) -> bool {
         self.offsets.contains_key(&offset)
     }

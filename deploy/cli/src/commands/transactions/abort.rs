@@ -38,7 +38,7 @@ pub(crate) struct AbortArguments {
     yes: bool,
 }
 
-fn partition_of(text: &str) -> Result<TopicPartition, String> {
+pub(super) fn partition_of(text: &str) -> Result<TopicPartition, String> {
     let parts = text.rsplit_once(':').filter(|(topic, _)| !topic.is_empty());
     let partition = parts.and_then(|(topic, number)| {
         let number = number.parse::<i32>().ok().filter(|number| *number >= 0)?;
