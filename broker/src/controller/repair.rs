@@ -200,6 +200,9 @@ impl TreeRepair {
         if !known.role_node_versions.is_empty() {
             self.client.ensure(ottla_common::cluster_tree::StoredRole::PARENT).await?;
         }
+        if !known.losses.is_empty() {
+            self.client.ensure(ottla_common::cluster_tree::PartitionLosses::PARENT).await?;
+        }
         for _ in 0..ROUNDS_MAX {
             let tree = self.tree().await?;
             let progress = Progress::of(known, &tree);

@@ -106,6 +106,12 @@ impl PartitionLosses {
         self.records.iter().filter(|lost| !lost.is_acknowledged)
     }
 
+    /// Whether this very report is among them, acknowledged or not.
+    pub fn knows(&self, lost: &LostRecords) -> bool {
+        let key = |it: &LostRecords| (it.first_offset, it.next_offset, it.noticed_at_ms);
+        self.records.iter().any(|known| key(known) == key(lost))
+    }
+
     /// Does nothing if the loss is known.
     pub fn add_records(&mut self, lost: LostRecords) {
         if self.records.iter().any(|known| known.covers(&lost)) {

@@ -19,9 +19,9 @@ use std::sync::Arc;
 
 use ottla_common::cluster_tree::{
     ConfigKind, ConfigOverrides, DelegationToken, DeletedTopic, FinalizedFeatures, MirrorLink,
-    MirroredTopic, MovePlans, PartitionAssignment, PartitionState, ProducerIdBlock,
-    ProducerIdRange, QuotaEntity, RemoteLog, ResourceAcls, StoredRole, TopicAssignment,
-    TrashedTopic, TreePath,
+    MirroredTopic, MovePlans, PartitionAssignment, PartitionLosses, PartitionState,
+    ProducerIdBlock, ProducerIdRange, QuotaEntity, RemoteLog, ResourceAcls, StoredRole,
+    TopicAssignment, TrashedTopic, TreePath,
 };
 use ottla_common::coordination::protocol::Op;
 use ottla_common::types::Zxid;
@@ -71,6 +71,7 @@ impl Plan {
         plan.restore_others(known, tree);
         plan.restore_links(known, tree);
         plan.restore_pointers(known, tree);
+        plan.restore_losses(known, tree);
         plan
     }
 
@@ -233,6 +234,23 @@ impl Plan {
                     self.add_node(Op::SetData { path, data, version: Some(held.node_version) });
                 }
                 Some(_) => {}
+            }
+        }
+    }
+
+    /// Keeps the losses that only the tree has: a leader may have reported them just now.
+    fn restore_losses(&mut self, known: &MetadataImage, tree: &MetadataImage) {
+        for (key, losses) in &known.losses {
+            let (path, mut all) = (PartitionLosses::path(key.0, key.1), (**losses).clone());
+            let Some(held) = tree.losses.get(key) else {
+                self.add_node(create_node(path, all.encode()));
+                continue;
+            };
+            let new = held.records.iter().filter(|lost| !losses.knows(lost));
+            new.for_each(|lost| all.add_records(*lost));
+            held.transactions.iter().for_each(|transaction| all.add_transaction(transaction));
+            if all != **held {
+                self.add_node(Op::SetData { path, data: all.encode(), version: None });
             }
         }
     }

@@ -240,7 +240,11 @@ impl Log {
                 epochs.assign(header.partition_leader_epoch, header.base_offset);
             }
             let (offsets, seed) = (records.base_offset..records.end_offset, &records.producers.0);
-            self.writer()?.prepend(base, offsets, &epochs, seed, now_ms)
+            let mut writer = self.writer()?;
+            if !writer.prepend(base, offsets.clone(), &epochs, seed, now_ms)? {
+                return Ok(false);
+            }
+            self.damage().note_prepended(&writer, offsets).map(|()| true)
         });
         // Once the segment is in the log, files with these names are the cleaner's.
         if !matches!(prepended, Ok(true)) {

@@ -4,6 +4,7 @@
 
 use std::error::Error;
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -315,7 +316,7 @@ impl LogDamage<'_> {
         })
     }
 
-    /// Markers are about to take the offsets of a missing range from `next` on.
+    /// The offsets of a missing range from `next` on get batches.
     pub(crate) fn shorten_missing(
         &self,
         writer: &LogWriter,
@@ -329,6 +330,19 @@ impl LogDamage<'_> {
                 !is_meant || range.first < next
             });
         })
+    }
+
+    /// The bucket has supplied records before the log's start, which may have been missing.
+    pub(in crate::log) fn note_prepended(
+        &self,
+        writer: &LogWriter,
+        offsets: Range<i64>,
+    ) -> Result<(), StorageError> {
+        let ends_there = |lost: &OffsetRange| offsets.start < lost.next && lost.next <= offsets.end;
+        for lost in self.missing_offsets().into_iter().filter(ends_there) {
+            self.shorten_missing(writer, lost, offsets.start)?;
+        }
+        Ok(())
     }
 
     pub(crate) fn note_repaired(
