@@ -17,7 +17,6 @@ mod error;
 mod features;
 mod internal_topics;
 pub(crate) mod known_brokers;
-mod losses;
 pub(crate) mod partition_admin;
 mod quotas;
 pub(crate) mod restoration;

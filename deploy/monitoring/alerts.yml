@@ -45,6 +45,24 @@ groups:
           severity: warning
         annotations:
           summary: "Broker {{ $labels.instance }} has moved committed records to its trash, and fetches them again"
+      - alert: OttlaRecordsLost
+        expr: max(ottla_broker_partitions_with_lost_records) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $value }} partitions have lost records, and nobody has acknowledged that"
+      - alert: OttlaTransactionUndecided
+        expr: max(ottla_broker_undecided_transactions) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "The outcome of a transaction may be lost: read_committed consumers wait before it"
+      - alert: OttlaReplicasDiffer
+        expr: sum(ottla_broker_differing_replicas) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $value }} replicas differ from another one, and no majority says which is right"
       - alert: OttlaCoordinatorsWithoutLeader
         expr: max(ottla_coordinator_knows_leader) == 0
         for: 1m

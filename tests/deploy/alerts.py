@@ -200,10 +200,46 @@ def shortened_log(cluster):
     for text in "first\n", "second\n":
         cluster.client("produce", "shortened", text=text)
     cluster.brokers[3].terminate()
-    for path in glob.glob(f"{cluster.disks['broker', 3].mount_point}/**/shortened-0/*.log", recursive=True):
+    for path in files_of(cluster, 3, "shortened-0/*.log"):
         os.truncate(path, 0)
     cluster.brokers[3].start()
     yield {"OttlaReplicaRefetched"}
+
+
+def files_of(cluster, node, pattern):
+    return sorted(glob.glob(f"{cluster.disks['broker', node].mount_point}/**/{pattern}", recursive=True))
+
+
+def lost_marker(cluster):
+    cluster.retry("topics", "create", "ledger", "-p", "1", "-r", "1")
+    [node] = cluster.ottla("topics", "describe", "ledger")[0]["partitions"][0]["replicas"]
+    for text in "first\n", "second\n":
+        cluster.client("produce", "ledger", "--transactional-id", "clerk", text=text)
+    cluster.client("consume", "ledger", "--from-beginning", "--max-records", "2")
+    cluster.brokers[node].terminate()
+    with open(files_of(cluster, node, "ledger-0/*.log")[0], "r+b") as file:
+        first_size = 12 + int.from_bytes(file.read(12)[8:], "big")
+        file.seek(first_size + 30)
+        file.write(b"\xff\xff")
+    # Without it, nothing proves that the transaction index is whole.
+    os.remove(files_of(cluster, node, "segment-inventory")[0])
+    cluster.brokers[node].start()
+    yield {"OttlaRecordsLost", "OttlaTransactionUndecided"}
+    cluster.retry("transactions", "decide", "--partition", "ledger:0", "--start-offset", "0", "--outcome", "commit", "--yes")
+    cluster.retry("topics", "delete", "ledger")
+
+
+def foreign_records(cluster):
+    holders = set(NODES)
+    for topic in "ours", "theirs":
+        cluster.retry("topics", "create", topic, "-p", "1", "-r", "2")
+        holders &= set(cluster.ottla("topics", "describe", topic)[0]["partitions"][0]["replicas"])
+        for _ in range(2):
+            cluster.client("produce", topic, text=f"{topic:8}\n")
+    shutil.copyfile(*(files_of(cluster, min(holders), f"{topic}-0/*.log")[0] for topic in ("theirs", "ours")))
+    scrub = [f"{cluster.binaries}/ottla", "topics", "scrub", "ours", "-b", cluster.bootstrap(), *cluster.login]
+    yield Repeated({"OttlaReplicasDiffer"}, lambda: subprocess.run(scrub, stdout=cluster.log, stderr=cluster.log, check=False))
+    cluster.retry("topics", "delete", "ours")
 
 
 def no_majority(cluster):
@@ -331,9 +367,10 @@ def lost_bucket(cluster):
     os.rename(f"{cluster.bucket}-away", cluster.bucket)
 
 
-FAULTS = [stalled_group, dead_broker, unclean_election, shortened_log, no_majority, dead_coordinator, stalled_coordinator,
-          slow_disk, hung_disk, full_disk, filling_disk, few_files, expiring_certificate, throttled_mirror, recreated_source_topic,
-          dead_source, lost_bucket, overtaken_group, misspelled_group, too_many_series, hung_file_system]
+FAULTS = [stalled_group, dead_broker, unclean_election, shortened_log, lost_marker, foreign_records, no_majority,
+          dead_coordinator, stalled_coordinator, slow_disk, hung_disk, full_disk, filling_disk, few_files, expiring_certificate,
+          throttled_mirror, recreated_source_topic, dead_source, lost_bucket, overtaken_group, misspelled_group, too_many_series,
+          hung_file_system]
 
 
 def start_cluster(binaries, base, stack):

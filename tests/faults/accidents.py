@@ -40,8 +40,6 @@ def parse_arguments():
     parser.add_argument("--patience", type=float, default=10, metavar="SECONDS",
                         help="how long a cluster that has reported a problem gets to recover by itself; "
                              f"any other gets {case.LONG_PATIENCE} times as long (default: %(default)s)")
-    parser.add_argument("--excuse-health", nargs="+", default=[], metavar="PAIR",
-                        help="in these pairs, `ottla cluster health` may pass although the cluster does not serve")
     parser.add_argument("--keep", default="target/accidents", metavar="FOLDER",
                         help="where failed cases keep their logs and data (default: %(default)s)")
     arguments = parser.parse_args()

@@ -199,7 +199,7 @@ pub(crate) fn take_up_duties(
     background.spawn(Arc::new(repairs).run());
     let losses = LossKeeper {
         broker_id: parts.broker_id,
-        admin: parts.admin.clone(),
+        znodes: parts.losses.clone(),
         image: parts.image.clone(),
         replicas: parts.replicas.clone(),
     };

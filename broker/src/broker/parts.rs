@@ -32,6 +32,7 @@ use crate::mirror::{LocalBroker, Mirrors};
 use crate::mover::Mover;
 use crate::peers::{Dialler, Peers, Purpose};
 use crate::quotas::Quotas;
+use crate::replication::background::losses::LossZnodes;
 use crate::replication::follower::fetcher::{FetchRules, Fetching};
 use crate::replication::follower::fetcher_pool::FetcherPool;
 use crate::replication::log_dir_moves::RateSource;
@@ -141,6 +142,7 @@ pub(crate) async fn build(
         endpoints,
         mover: Mover::new(client, &newest, &dynamic, &admin, &peers),
         admin,
+        losses: LossZnodes { client: client.clone(), image: image.clone() },
         producer_ids: Arc::new(ProducerIds::new(client.clone(), config.broker_id, image.clone())),
         groups,
         transactions,

@@ -191,7 +191,7 @@ impl UnifiedLog {
 
     /// What a scrub has found another replica to have otherwise.
     pub(crate) fn difference(&self) -> Option<Difference> {
-        self.local().damage().difference()
+        self.local().damage().differences().undecided()
     }
 
     pub(super) fn ends(&self) -> Ends {

@@ -16,6 +16,7 @@ pub mod page_cache;
 pub(crate) mod parallel;
 pub mod probation;
 pub(crate) mod reserve;
+pub(crate) mod salvage;
 pub(crate) mod stamp;
 pub mod sync_times;
 pub(crate) mod trash;

@@ -29,6 +29,8 @@ pub(crate) const FRESH_MS: i64 = 60_000;
 /// The bytes that a scrub compares with another replica at once. That one reads them without a
 /// pause, on a connection that repairs share.
 pub(crate) const COMPARED_BYTES: u64 = 4 << 20;
+/// Of one segment. Each costs a request, and compaction may leave millions of short ones.
+pub(crate) const COMPARED_RUNS_MAX: usize = 512;
 
 /// Replicas for which a log directory has been chosen before they exist here.
 pub(crate) const PREFERRED_DIRECTORIES_MAX: usize = 100_000;

@@ -537,9 +537,10 @@ impl Log {
     pub fn truncate_to(&self, offset: i64) -> Result<(), StorageError> {
         let mut writer = self.writer()?;
         match self.damage().kept_by_truncation(offset) {
-            Some(kept) => self.damage().truncate_within_damage(&mut writer, kept),
-            None => writer.truncate_to(offset, &self.config()),
+            Some(kept) => self.damage().truncate_within_damage(&mut writer, kept)?,
+            None => writer.truncate_to(offset, &self.config())?,
         }
+        self.damage().unresolved().note_truncation(&mut writer)
     }
 
     /// Deletes all records. The next one gets `offset`.
@@ -547,7 +548,9 @@ impl Log {
     /// # Errors
     /// If the disk fails; the directory is offline then.
     pub fn truncate_fully_and_start_at(&self, offset: i64) -> Result<(), StorageError> {
-        self.writer()?.reset(offset)
+        let mut writer = self.writer()?;
+        writer.reset(offset)?;
+        self.damage().unresolved().note_truncation(&mut writer)
     }
 
     /// Moves the log's start forward (DeleteRecords). Returns the log start offset, which is on

@@ -14,7 +14,6 @@ mod gaps;
 mod indexes;
 mod invalid_bytes;
 mod unchecked;
-mod unreadable;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -35,13 +34,14 @@ use crate::dir::log_dirs::LogDir;
 use crate::dir::open_options::{OpenOptions, StartMarks};
 use crate::disk::discard::{Discard, Reason};
 use crate::disk::files::{FileSystem, Syncing};
+use crate::disk::salvage::salvage;
 use crate::disk::trash::Trash;
 use crate::formats::checkpoints::{
     Content, DAMAGED_OFFSETS_FILE, MISSING_OFFSETS_FILE, OffsetRange, PARTITION_METADATA_FILE,
     read_ranges, read_topic_id, write_ranges, write_topic_id,
 };
 use crate::formats::leader_epochs::{EpochEntry, LeaderEpochs};
-use crate::log::damage::{DamageRecord, EpochDoubts, Unresolved};
+use crate::log::damage::{DamageRecord, Difference, EpochDoubts, Unresolved};
 use crate::log::epoch_note;
 use crate::log::folder::LogFolder;
 use crate::log::producers::{ProducerState, ProducerStateManager, SnapshotFiles};
@@ -132,7 +132,7 @@ pub(super) fn open_in(
                 let topic_id = if let Content::Found(id) = stored_id { Some(id) } else { None };
                 let discard =
                     |reason| Discard::new(dir.trash(), &topic_partition, topic_id, reason);
-                let has_lost_end = unreadable::salvage(file_system, &file.path, &discard)?;
+                let has_lost_end = salvage(file_system, &file.path, &discard)?;
                 options.may_lack_end |= has_lost_end && !options.was_clean;
             }
             Err(error @ StorageError::Corrupt { .. }) if !options.is_distrusting => {
@@ -229,7 +229,9 @@ impl Recovery<'_> {
         // A truncation into damage was interrupted before it wrote the placeholders.
         let lacks_placeholder =
             self.repairable.borrow().iter().any(|range| (range.first..range.next).contains(&end));
-        if self.options.may_lack_end {
+        // A marker is indexed after it is written, which only a power cut can reverse.
+        let lacks_marker = self.options.is_same_boot && self.evidence.borrow().has_abort_from(end);
+        if self.options.may_lack_end || lacks_marker {
             self.note_lost_end(end)?;
         } else if lacks_placeholder || self.has_lost_ranges.get() {
             self.note_doubtful_end(end)?;
@@ -251,7 +253,7 @@ impl Recovery<'_> {
             let repairable = self.repairable.borrow();
             write_ranges(&self.file_system, self.folder, DAMAGED_OFFSETS_FILE, &repairable)?;
         }
-        let unresolved = self.evidence.borrow_mut().finish(&missing, self.expected)?;
+        let unresolved = self.evidence.borrow_mut().finish(&missing, end, self.expected)?;
         let unresolved = Unresolved::new(unresolved, producers.has_transactions());
         let doubts = self.last_gap.get().into_iter().chain(self.doubted_from.get());
         missing.extend(doubts.map(|first| OffsetRange { first, next: first }));
@@ -264,13 +266,15 @@ impl Recovery<'_> {
         let start_mark = StartMark::open(&self.file_system, self.folder, contents.start_marks)?;
         let first = segments.first().map_or(start, |first| first.base_offset());
         unless_full(start_mark.write(first.max(self.gapless_from.get())))?;
+        let differences = Difference::read_all(&self.file_system, self.folder, start..end)?;
+        let repairable = self.repairable.take();
         let log = LoadedLog {
             segments,
             producers,
             epochs,
             epochs_are_dirty,
             offsets,
-            damage: DamageRecord::new(missing, self.repairable.take(), unresolved, doubts, end),
+            damage: DamageRecord::new(missing, repairable, unresolved, differences, doubts, end),
             start_mark,
         };
         Ok(Recovered { topic_id: self.load_topic_id(start == end)?, has_new_files, log })

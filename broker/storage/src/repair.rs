@@ -46,6 +46,9 @@ pub type CopySource<'a> = &'a dyn Fn(&WantedBatches) -> Result<CopiedBatches, Ob
 /// call may run at a time.
 pub fn repair_log(log: &Log, source: CopySource<'_>, pace: Pace<'_>, now_ms: i64) -> usize {
     let mut repair = Repair::new(log, source, pace, now_ms);
+    if let Err(error) = log.writer().and_then(|mut writer| writer.restore_folder()) {
+        repair.note_error(0..i64::MAX, &error);
+    }
     // A rewrite may add a segment, and the log may grow without end.
     let (mut from, last) = (i64::MIN, log.active_base_offset());
     while let Some(segment) = first_segment_in(log, from..=last) {

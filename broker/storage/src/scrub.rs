@@ -5,6 +5,7 @@
 
 pub mod comparison;
 
+use std::cmp::Ordering;
 use std::sync::Arc;
 
 use ottla_common::types::TopicPartition;
@@ -96,11 +97,12 @@ pub(crate) fn check_segment(
     if !before.is_current(log, segment) {
         return Ok(None);
     }
-    let Scanned { mut findings, indexes, runs } = scanned.map_err(|error| match &error {
-        StorageError::Io { source, .. } if is_bad_block(source) => log.failed(error),
-        _ => error,
-    })?;
-    check_length(log, segment, &mut findings);
+    let Scanned { mut findings, indexes, runs, end_offset } =
+        scanned.map_err(|error| match &error {
+            StorageError::Io { source, .. } if is_bad_block(source) => log.failed(error),
+            _ => error,
+        })?;
+    check_length(log, segment, &mut findings, end_offset == indexes.extent.offsets.end);
     let (name, file) = (log.topic_partition(), segment.file().path().display());
     let known = segment.damage();
     for found in findings.damage.iter().filter(|found| !known.contains(found)) {
@@ -145,11 +147,18 @@ impl Version {
 }
 
 /// Needs the writer's lock. A compacted segment of another length may be a copy from before a
-/// compaction. Its batches are valid, and may have values whose tombstones are gone.
-fn check_length(log: &Log, segment: &Segment, findings: &mut Findings) {
+/// compaction. Its batches are valid, and may have values whose tombstones are gone. `has_same_end`
+/// says that the batches end where they should.
+fn check_length(log: &Log, segment: &Segment, findings: &mut Findings, has_same_end: bool) {
     let (Ok(length), whole) = (segment.file().length(), segment.extent()) else { return };
     findings.needs_new_file |= length > whole.positions.end;
-    if length != whole.positions.end && whole.offsets.start < log.offsets().cleaned {
+    let may_be_older = match length.cmp(&whole.positions.end) {
+        Ordering::Equal => false,
+        Ordering::Greater => !has_same_end,
+        // No copy ends inside a batch.
+        Ordering::Less => findings.damage.last().is_none_or(|last| last.positions.start >= length),
+    };
+    if may_be_older && whole.offsets.start < log.offsets().cleaned {
         (findings.damage, findings.needs_new_file) = (vec![whole], true);
     }
 }
@@ -158,6 +167,8 @@ struct Scanned {
     findings: Findings,
     indexes: IndexCheck,
     runs: Runs,
+    /// Behind the last intact batch.
+    end_offset: i64,
 }
 
 fn scan(
@@ -175,11 +186,13 @@ fn scan(
     let file: &dyn ReadAt = if medium == Medium::Device { &device } else { &cached };
     let (extent, offsets) = (indexes.extent.clone(), log.offsets());
     let mut runs = Runs::within(offsets.start..offsets.high_watermark);
+    let mut end_offset = extent.offsets.start;
     let findings = find_damage(file, &extent, &epochs, &mut |batch| {
         indexes.see(batch);
         runs.see(batch);
+        end_offset = batch.header.next_offset();
     });
     let findings = findings.map_err(segment.error("read"))?;
     let needs_new_file = device.is_unfit() || cached.has_bad_blocks();
-    Ok(Scanned { findings: Findings { needs_new_file, ..findings }, indexes, runs })
+    Ok(Scanned { findings: Findings { needs_new_file, ..findings }, indexes, runs, end_offset })
 }

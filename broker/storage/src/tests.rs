@@ -2,8 +2,10 @@
 #![allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)]
 
 mod accidents;
+mod bad_blocks;
 mod compaction;
 mod compaction_races;
+mod comparisons;
 mod costs;
 mod damage;
 mod discarding;
@@ -14,6 +16,7 @@ mod gaps;
 mod journal;
 mod journal_power;
 mod journal_rolls;
+mod lost_markers;
 mod manager;
 mod model;
 mod movements;
@@ -31,7 +34,10 @@ mod volatile_disk;
 mod volume;
 mod writing;
 
+use std::fs::File;
 use std::io;
+use std::ops::Range;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -217,6 +223,8 @@ type Rule = (FileOperation, &'static str, Verdict);
 struct Faults {
     rules: Mutex<Vec<Rule>>,
     calls: Mutex<Vec<(FileOperation, String)>>,
+    /// Each is held open, so that no other file gets its inode.
+    bad_blocks: Mutex<Vec<(File, u64)>>,
 }
 
 impl Faults {
@@ -228,6 +236,11 @@ impl Faults {
     /// The next write to a file with this suffix stops after some bytes.
     fn cut_short(&self, suffix: &'static str, bytes: usize, kind: io::ErrorKind) {
         self.rules.lock().push((FileOperation::Write, suffix, Verdict::Short(bytes, kind.into())));
+    }
+
+    /// Every read of this position fails, for as long as the file is the same.
+    fn spoil(&self, path: &Path, position: u64) {
+        self.bad_blocks.lock().push((File::open(path).unwrap(), position));
     }
 
     fn count(&self, operation: FileOperation, suffix: &str) -> usize {
@@ -243,5 +256,11 @@ impl FaultHook for Faults {
         let place = rules.iter().position(|rule| rule.0 == operation && path.ends_with(rule.1));
         self.calls.lock().push((operation, path));
         place.map_or(Verdict::Proceed, |place| rules.remove(place).2)
+    }
+
+    fn is_unreadable(&self, file: &File, positions: Range<u64>) -> bool {
+        let inode = |file: &File| file.metadata().unwrap().ino();
+        let bad = self.bad_blocks.lock();
+        bad.iter().any(|(bad, position)| positions.contains(position) && inode(bad) == inode(file))
     }
 }

@@ -26,6 +26,8 @@ pub struct ScrubReport {
 pub struct ScrubProgress {
     pub total_bytes: u64,
     pub checked_bytes: u64,
+    /// Those of them that could not be compared with another replica, although there is one.
+    pub uncompared_bytes: u64,
     pub damaged_ranges: usize,
     /// In segments.
     pub rebuilt_indexes: usize,

@@ -25,6 +25,8 @@ pub struct ScrubStatus {
     pub topic: String,
     pub total_bytes: u64,
     pub checked_bytes: u64,
+    /// Checked, but not compared with another replica although there is one.
+    pub uncompared_bytes: u64,
     /// All that the scrub has found, repaired or not.
     pub damaged_ranges: usize,
     pub rebuilt_indexes: usize,
@@ -99,6 +101,7 @@ impl Scrub {
             let progress: ScrubProgress = report.progress.clone().unwrap_or_default();
             status.total_bytes += progress.total_bytes;
             status.checked_bytes += progress.checked_bytes;
+            status.uncompared_bytes += progress.uncompared_bytes;
             status.damaged_ranges += progress.damaged_ranges;
             status.rebuilt_indexes += progress.rebuilt_indexes;
             status.problems.extend(report.damage.iter().map(|damage| damage.sentence(id.0)));

@@ -119,7 +119,7 @@ pub enum OwnRequest {
     Hash,
     /// `ScrubRequest` and `ScrubReport`. Needs Describe on the cluster, or Alter to start a scrub.
     Scrub,
-    /// `LossRequest` and `LossListing`. Needs Describe on a topic, or Alter on the cluster to change.
+    /// `LossRequest` and `LossListing`. Needs Describe on a topic; a change, Alter on the cluster.
     Losses,
     /// `MoveRequest` and `MoveReply`. Needs Describe on the cluster, and more for a change.
     Moves,

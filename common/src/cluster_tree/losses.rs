@@ -84,11 +84,9 @@ impl LostRecords {
             (Some(next), Some(other_next)) => {
                 self.first_offset <= other.first_offset && other_next <= next
             }
-            // The offsets that are kept free for markers behind a lost end.
-            (None, Some(_)) => self.first_offset == other.first_offset,
             // A log may lose its end again at the same offset.
             (None, None) => self.first_offset == other.first_offset && !self.is_acknowledged,
-            (Some(_), None) => false,
+            _ => false,
         }
     }
 }
@@ -116,6 +114,11 @@ impl PartitionLosses {
     pub fn add_records(&mut self, lost: LostRecords) {
         if self.records.iter().any(|known| known.covers(&lost)) {
             return;
+        }
+        if lost.next_offset.is_none() {
+            // New records reuse these offsets, and may be lost too.
+            let is_reused = |known: &LostRecords| known.next_offset > Some(lost.first_offset);
+            self.records.retain(|known| !known.is_acknowledged || !is_reused(known));
         }
         let is_full = self.records.len() >= RANGES_MAX && lost.next_offset.is_some();
         match self.records.iter_mut().rfind(|last| is_full && last.next_offset.is_some()) {
@@ -170,7 +173,7 @@ mod tests {
             .into_iter()
             .for_each(|each| losses.add_records(each));
         let open: Vec<_> = losses.unacknowledged().copied().collect();
-        assert_eq!(open, [lost(10, Some(21)), lost(30, None)]);
+        assert_eq!(open, [lost(10, Some(21)), lost(30, Some(31)), lost(30, None)]);
         losses.forget_before(100);
         assert_eq!(losses.records, open);
     }

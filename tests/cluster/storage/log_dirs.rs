@@ -68,6 +68,10 @@ async fn move_to(admin: &Admin, broker: i32, dir: &Path) -> ErrorCode {
 pub(super) async fn values(cluster: &Cluster, count: usize) -> Vec<usize> {
     let mut consumer = Consumer::new(cluster.clone(), ConsumerOptions::default());
     consumer.assign(TopicPartition::new(TOPIC, 0), Position::Earliest);
+    values_of(consumer, count).await
+}
+
+pub(super) async fn values_of(mut consumer: Consumer, count: usize) -> Vec<usize> {
     let mut values: Vec<usize> = Vec::new();
     while values.len() < count {
         let fetched = consumer.poll(TIMEOUT).await.unwrap();

@@ -290,3 +290,41 @@ async fn a_start_does_not_believe_a_damaged_offset_of_the_last_batch() {
     }
     site.stop_when_intact().await;
 }
+
+impl Site {
+    /// Changes a value, and its checksum with it.
+    fn falsify(&self, id: i32) {
+        let path = self.files(id, "log").remove(0);
+        let first = batches(self.intact.clone().into()).flatten().next().unwrap();
+        let mut bytes = first.bytes.to_vec();
+        bytes[1000] ^= 1;
+        let checksum = ottla_protocol::crc32c::checksum(&bytes[21..]);
+        bytes[17..21].copy_from_slice(&checksum.to_be_bytes());
+        std::fs::File::options().write(true).open(path).unwrap().write_all_at(&bytes, 0).unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_replicas_outvote_a_leader_whose_checksums_are_right() {
+    let site = Site::start(&[1, 2, 3]).await;
+    site.falsify(1);
+    let status = site.scrub().await;
+    assert_eq!((status.damaged_ranges, status.problems), (1, vec![]));
+    site.stop_when_intact().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
+async fn one_replica_against_one_is_reported_and_nothing_changes() {
+    let mut site = Site::start(&[1, 2]).await;
+    site.falsify(2);
+    let falsified = site.content(2, "log");
+    assert_eq!(site.scrub().await.problems.len(), 2);
+    until_problems(&site.admin, &["replicas_differ"; 2]).await;
+    assert!(site.content(1, "log") == site.intact && site.content(2, "log") == falsified);
+    site.brokers.stop_broker(2).await.unwrap();
+    std::fs::remove_dir_all(site.files(2, "log")[0].parent().unwrap()).unwrap();
+    site.brokers.start_broker(2).await.unwrap();
+    until_problems(&Admin::new(connect(&site.brokers.bootstrap()).await), &[]).await;
+    site.brokers.stop().await;
+}

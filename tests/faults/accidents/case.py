@@ -1,7 +1,6 @@
 """One accident, from the copy of a template to the verdict."""
 
 import contextlib
-import fnmatch
 import os
 import random
 import re
@@ -42,8 +41,7 @@ class Case:
         """Returns how the cluster coped, or raises `Failed`."""
         with Site(arguments.ottla, self.folder(base), ports) as site:
             copy(self.template.data, site.data)
-            checks_health = not any(fnmatch.fnmatch(self.pair, pattern) for pattern in arguments.excuse_health)
-            trial = Trial(self, site, arguments.patience, checks_health)
+            trial = Trial(self, site, arguments.patience)
             try:
                 verdict = trial.run()
             except Failed as failed:
@@ -55,10 +53,9 @@ class Case:
 
 
 class Trial:
-    def __init__(self, case, site, patience_s, checks_health):
+    def __init__(self, case, site, patience_s):
         self.template, self.accident, self.chance = case.template, case.accident, case.chance
         self.site, self.patience_s, self.story = site, patience_s, []
-        self.checks_health = checks_health
         self.clients = Clients(site, self.template.ledger, patience_s / 2)
         # Whether the cluster may stay unavailable, if it says why.
         self.has_excuse = self.accident.can_be_undone
@@ -146,7 +143,7 @@ class Trial:
 
     def check_promise(self):
         """No message in a log excuses a cluster that does not serve while `ottla cluster health` passes."""
-        if not self.checks_health or set(BROKERS) <= set(self.site.ended()):
+        if set(BROKERS) <= set(self.site.ended()):
             return
         health = Health(self.site.ottla, self.site.bootstrap, ["--brokers", str(len(BROKERS))])
         if problems := health.check_promise(self.clients.serve, self.patience_s * LONG_PATIENCE):

@@ -30,6 +30,7 @@ EXCUSED = {
     "topics scrub": "changes only damaged logs; the periodic scrub runs all week",
     "connectors": "changes Kafka Connect, which is a client of the cluster",
     "transactions abort": "needs a hanging transaction, which fails the week",
+    "cluster losses, transactions undecided, transactions decide": "follows a loss of records, which fails the week",
     "mirror recopy, mirror reverse, mirror delete": "discards or ends the copy that the week verifies",
     "bucket confirm-settings, bucket replace": "follows the loss of the cluster or of its bucket, which fails the week",
 }

@@ -19,6 +19,7 @@ use crate::admin::AdminError;
 use crate::handlers::Served;
 use crate::handlers::shared::authorization::{Operation, Resource};
 use crate::handlers::shared::context::Context;
+use crate::replication::background::losses::LossError;
 
 pub(super) fn handle(context: Context, request: &DescribeClusterRequest) -> Served {
     let asked = json_of(&request.unknown_tagged_fields, LOSSES_TAG);
@@ -38,6 +39,16 @@ fn invalid(text: impl Into<String>) -> AdminError {
     AdminError::new(ErrorCode::InvalidRequest, text)
 }
 
+fn failed(error: LossError) -> AdminError {
+    match error {
+        LossError::Coordination(error) => AdminError::from_client(&error),
+        LossError::Refused(reason) => invalid(reason),
+        LossError::Unreadable(..) => {
+            AdminError::new(ErrorCode::UnknownServerError, error.to_string())
+        }
+    }
+}
+
 async fn serve(context: &Context, request: Option<LossRequest>) -> Result<LossListing, AdminError> {
     let request = request.ok_or_else(|| invalid("This broker does not know the request."))?;
     match &request {
@@ -55,7 +66,12 @@ async fn serve(context: &Context, request: Option<LossRequest>) -> Result<LossLi
         LossRequest::Decide(decision) => {
             let topic_id = topic_id(context, &decision.topic)?;
             let decide = |losses: &mut _| decide(losses, decision);
-            context.parts.admin.change_losses(topic_id, decision.partition, decide).await?;
+            context
+                .parts
+                .losses
+                .change(topic_id, decision.partition, decide)
+                .await
+                .map_err(failed)?;
         }
     }
     context.audit(Operation::Alter, Resource::Cluster, || json!({"lost_records": request}));
@@ -96,22 +112,22 @@ async fn acknowledge(context: &Context, seen: &ListedLosses) -> Result<(), Admin
         Ok(())
     };
     let topic_id = topic_id(context, &seen.topic)?;
-    context.parts.admin.change_losses(topic_id, seen.partition, acknowledge).await
+    context.parts.losses.change(topic_id, seen.partition, acknowledge).await.map_err(failed)
 }
 
-fn decide(losses: &mut PartitionLosses, decision: &Decision) -> Result<(), AdminError> {
+fn decide(losses: &mut PartitionLosses, decision: &Decision) -> Result<(), &'static str> {
     let mut known = losses.transactions.iter_mut();
     let meant = known
         .find(|it| (it.producer_id, it.gap.start) == (decision.producer_id, decision.gap_offset))
-        .ok_or_else(|| invalid("No such transaction waits for a decision."))?;
+        .ok_or("No such transaction waits for a decision.")?;
     if *meant.outcome.get_or_insert(decision.outcome) != decision.outcome {
-        return Err(invalid("The transaction has another outcome already."));
+        return Err("The transaction has another outcome already.");
     }
     let gap = meant.gap.clone();
     if !InterruptedTransaction::markers_fit(&losses.transactions, &gap) {
-        return Err(invalid(
-            "Each lost offset has the marker of another transaction, so this one has continued.",
-        ));
+        return Err(
+            "Each lost offset has another transaction's marker, so this one has continued.",
+        );
     }
     Ok(())
 }

@@ -40,6 +40,7 @@ use crate::network::{Close, ConnectionInfo, Reply};
 use crate::peers::Peers;
 use crate::quotas::Quotas;
 use crate::replication::background::impairment_watch::OwnImpairments;
+use crate::replication::background::losses::LossZnodes;
 use crate::replication::background::scrub::RequestedScrubs;
 use crate::replication::fetch_sessions::{FetchSessions, SessionLimits};
 use crate::replication::replica_manager::ReplicaManager;
@@ -71,6 +72,7 @@ pub struct Parts {
     pub image: ImageHandle,
     pub replicas: Arc<ReplicaManager>,
     pub admin: Arc<ClusterAdmin>,
+    pub(crate) losses: LossZnodes,
     pub producer_ids: Arc<ProducerIds>,
     /// The fetch sessions of consumers; followers have their own.
     pub fetch_sessions: FetchSessions,
@@ -117,6 +119,7 @@ pub struct Parts {
 pub struct Services {
     pub endpoints: Vec<Endpoint>,
     pub admin: Arc<ClusterAdmin>,
+    pub(crate) losses: LossZnodes,
     pub producer_ids: Arc<ProducerIds>,
     pub groups: Groups,
     pub transactions: Transactions,
@@ -196,6 +199,7 @@ impl Parts {
             searches: Arc::default(),
             impairments: Arc::default(),
             scrubs: Arc::default(),
+            losses: services.losses,
             taken_back: TakenBack::default(),
             groups,
             transactions,

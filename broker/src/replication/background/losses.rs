@@ -2,6 +2,8 @@
 //! lost, since its log counts. Every replica shares the transactions that a gap has interrupted,
 //! and learns their outcomes.
 
+mod znodes;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,9 +19,9 @@ use ottla_storage::log::Log;
 use ottla_storage::log::damage::LogLosses;
 use tracing::{debug, error};
 
-use crate::admin::{AdminError, ClusterAdmin};
 use crate::replication::partition::Partition;
 use crate::replication::replica_manager::ReplicaManager;
+pub(crate) use znodes::{LossError, LossZnodes};
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -38,7 +40,7 @@ fn add_own(losses: &mut PartitionLosses, partition: &Partition) {
     let start = partition.log().log_start_offset();
     let transactions = unresolved.transactions();
     transactions.iter().filter(|it| it.gap.start > start).for_each(|it| losses.add_transaction(it));
-    let (missing, lost_end) = (log.damage().missing_offsets(), unresolved.lost_end());
+    let (missing, lost_end) = (unresolved.lost_offsets(), unresolved.lost_end());
     let has_nothing = missing.is_empty() && lost_end.is_none() && *losses == Default::default();
     // The offsets may turn out to be markers, which come back.
     if has_nothing || unresolved.can_be_resolved() || !partition.is_leader() {
@@ -61,7 +63,7 @@ fn add_own(losses: &mut PartitionLosses, partition: &Partition) {
 
 pub(crate) struct LossKeeper {
     pub broker_id: BrokerId,
-    pub admin: Arc<ClusterAdmin>,
+    pub znodes: LossZnodes,
     pub image: ImageHandle,
     pub replicas: Arc<ReplicaManager>,
 }
@@ -71,7 +73,7 @@ impl LossKeeper {
         let looks = async {
             loop {
                 if let Err(error) = self.look().await {
-                    debug!(error = error.message, "cannot record lost records yet");
+                    debug!(%error, "cannot record lost records yet");
                 }
                 tokio::time::sleep(LOOK_INTERVAL).await;
             }
@@ -80,7 +82,7 @@ impl LossKeeper {
     }
 
     /// A partition that fails holds up no other.
-    async fn look(&self) -> Result<(), AdminError> {
+    async fn look(&self) -> Result<(), LossError> {
         let mut result = self.forget_deleted_topics().await;
         for partition in self.replicas.all() {
             let log = partition.log().local();
@@ -95,7 +97,7 @@ impl LossKeeper {
         result
     }
 
-    async fn exchange(&self, partition: &Partition, log: Arc<Log>) -> Result<(), AdminError> {
+    async fn exchange(&self, partition: &Partition, log: Arc<Log>) -> Result<(), LossError> {
         let (image, name) = (self.image.load(), partition.topic_partition());
         let known = image.losses.get(&(partition.topic_id(), name.partition));
         let known = known.cloned().unwrap_or_default();
@@ -109,23 +111,22 @@ impl LossKeeper {
                 add_own(losses, partition);
                 Ok(())
             };
-            self.admin.change_losses(partition.topic_id(), name.partition, add).await?;
+            self.znodes.change(partition.topic_id(), name.partition, add).await?;
             for lost in wanted.unacknowledged().filter(|lost| !known.records.contains(lost)) {
                 error!("{name} {}", lost.sentence());
             }
             return Ok(());
         }
-        // A follower's leader has all committed records, and a leader has reported its own end.
         let Some(end) = log.damage().unresolved().lost_end() else { return Ok(()) };
         let is_reported = |lost: &LostRecords| (lost.first_offset, lost.next_offset) == (end, None);
-        if partition.follows().is_some() || known.unacknowledged().any(is_reported) {
+        if known.unacknowledged().any(is_reported) {
             on_disk(&log, |losses| losses.forget_lost_end()).await;
         }
         Ok(())
     }
 
     /// The controller does this, unless the topics may only be missing from the tree.
-    async fn forget_deleted_topics(&self) -> Result<(), AdminError> {
+    async fn forget_deleted_topics(&self) -> Result<(), LossError> {
         let image = self.image.load();
         if image.losses.is_empty()
             || image.controller != Some(self.broker_id)
@@ -140,7 +141,7 @@ impl LossKeeper {
                     *losses = PartitionLosses::default();
                     Ok(())
                 };
-                self.admin.change_losses(topic_id, partition, forget).await?;
+                self.znodes.change(topic_id, partition, forget).await?;
             }
         }
         Ok(())

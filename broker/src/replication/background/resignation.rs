@@ -299,8 +299,7 @@ impl Resignation {
             LastMember::GivesWay,
         )
         .await?;
-        let has_bucket = image.remote.owner.is_some();
-        if has_bucket {
+        if image.remote.owner.is_some() {
             let may_lack_end = |name: &TopicPartition| {
                 let missing = kept.logs.get(name).map(|kept| kept.log.damage().missing_offsets());
                 kept.is_in(name, &outdated)
@@ -312,7 +311,7 @@ impl Resignation {
             }))
             .await?;
         }
-        sole_replicas::accept_losses(kept, those(&|it| it.is_alone), &outdated, has_bucket).await;
+        sole_replicas::accept_losses(kept, those(&|it| it.is_alone), &outdated).await;
         let unreadable = those(&|promise| promise.found == Found::Unreadable);
         if !unreadable.is_empty() {
             let count = unreadable.len();

@@ -3,6 +3,7 @@
 //! once for a topic. Both share one rate limit for each log directory, and compare what they have
 //! read with another replica.
 
+mod differing;
 mod hash_request;
 mod periodic;
 mod requested;
@@ -23,7 +24,7 @@ use ottla_storage::disk::client_delay::{JobStep, PAUSE_FACTOR};
 use ottla_storage::error::StorageError;
 use ottla_storage::log::Log;
 use ottla_storage::log_manager::LogManager;
-use ottla_storage::scrub::comparison::{Comparison, Verdict};
+use ottla_storage::scrub::comparison::{Agreement, Run};
 use ottla_storage::scrub::{CheckedSegment, scrub_before};
 use parking_lot::Mutex;
 
@@ -41,8 +42,8 @@ const PAUSE_MAX: Duration = Duration::from_millis(250);
 #[derive(Default)]
 struct Scrubbed {
     checked: CheckedSegment,
-    /// The log has other replicas, and none in sync has answered.
-    is_uncompared: bool,
+    /// Of a log with other replicas: the committed batches for which none in sync had a hash.
+    uncompared_bytes: u64,
 }
 
 pub(crate) struct Scrubber {
@@ -64,6 +65,7 @@ impl Scrubber {
             self.spawn(periodic::run(Arc::clone(&self), Arc::clone(dir)));
         }
         self.spawn(requested::run(Arc::clone(&self)));
+        self.spawn(differing::run(Arc::clone(&self)));
     }
 
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
@@ -86,40 +88,45 @@ impl Scrubber {
     ) -> Result<Option<Scrubbed>, StorageError> {
         let Some(mut checked) = self.check(log, offset, on_read).await? else { return Ok(None) };
         let Some(comparison) = checked.comparison.take() else {
-            return Ok(Some(Scrubbed { checked, is_uncompared: false }));
+            return Ok(Some(Scrubbed { checked, uncompared_bytes: 0 }));
         };
-        let (verdicts, is_uncompared) = self.compare(log, &comparison).await;
+        let (runs, mut uncompared_bytes) = (comparison.runs(), 0);
+        let mut verdicts = vec![Agreement::Equal; runs.len()];
+        if self.counterparts(log).is_some() {
+            verdicts = self.compare(log, &runs).await;
+            let compared = runs.iter().zip(&verdicts).filter(|(_, it)| **it != Agreement::Unknown);
+            uncompared_bytes =
+                compared.fold(comparison.size_bytes, |left, (run, _)| left - run.size_bytes);
+        }
         let log = Arc::clone(log);
         let concluded = tasks::spawn_blocking(move || comparison.conclude(&log, &verdicts)).await;
         checked.damaged_ranges += panics::propagate(concluded).transpose()?.unwrap_or(0);
-        Ok(Some(Scrubbed { checked, is_uncompared }))
+        Ok(Some(Scrubbed { checked, uncompared_bytes }))
     }
 
-    /// Returns a verdict for each run, and [`Scrubbed::is_uncompared`].
-    async fn compare(&self, log: &Log, comparison: &Comparison) -> (Vec<Verdict>, bool) {
-        let (name, mut verdicts, mut is_uncompared) = (log.topic_partition(), Vec::new(), false);
+    async fn compare(&self, log: &Log, runs: &[Run]) -> Vec<Agreement> {
+        let (name, mut verdicts) = (log.topic_partition(), Vec::new());
         // A silent broker would cost a timeout for each run.
         let mut unavailable = Vec::new();
-        for run in comparison.runs() {
+        for run in runs {
             let (others, began) = (self.counterparts(log), Instant::now());
             let request = HashRequest {
                 topic: name.topic.to_string(),
                 topic_id: log.topic_id().unwrap_or_default(),
                 partition: name.partition,
-                offsets: run.offsets,
+                offsets: run.offsets.clone(),
             };
-            let (mut hashes, mut has_answer) = (Vec::new(), others.is_none());
+            let mut hashes = Vec::new();
             for id in others.iter().flatten().copied() {
-                if unavailable.contains(&id) || verdict(run.hash, &hashes) == Verdict::Equal {
+                if unavailable.contains(&id) || verdict(run.hash, &hashes) == Agreement::Equal {
                     continue;
                 }
                 match request.send(&self.peers, id).await {
                     HashReply::Hash(hash) => hashes.push((id, hash)),
-                    HashReply::Incomparable => has_answer = true,
+                    HashReply::Incomparable => {}
                     HashReply::Unavailable => unavailable.push(id),
                 }
             }
-            is_uncompared |= !has_answer && hashes.is_empty();
             // An unclean election meanwhile may have given the offsets to other records.
             hashes.retain(|_| self.counterparts(log) == others);
             verdicts.push(verdict(run.hash, &hashes));
@@ -129,7 +136,7 @@ impl Scrubber {
                 tokio::time::sleep(self.pause_after(log.dir(), step)).await;
             }
         }
-        (verdicts, is_uncompared)
+        verdicts
     }
 
     /// `None` if the log has no other replicas.

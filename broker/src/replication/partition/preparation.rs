@@ -9,6 +9,7 @@ use ottla_protocol::records::{BatchOptions, EndTransactionMarker};
 use ottla_storage::error::{AppendError, StorageError};
 use ottla_storage::log::tier::ProducerSeed;
 use ottla_storage::log::{AppendOrigin, LeaderAppend};
+use ottla_storage::repair::reserve_markers;
 use parking_lot::Mutex;
 use tracing::{info, warn};
 
@@ -33,7 +34,9 @@ impl Replica {
             self.take_planned_cut();
             self.yield_to_bucket(state.leader_epoch)?;
             self.log.local().assign_leader_epoch(state.leader_epoch)?;
+            self.log.local().damage().unresolved().forget_behind_end()?;
             self.end_uploaded_transactions(state.leader_epoch)?;
+            reserve_markers(&self.log.local(), self.clock().time_ms())?;
         }
         assert!(since_epoch <= state.leader_epoch, "a leadership begins in a later epoch");
         let offsets = self.log.local().offsets();
@@ -112,6 +115,19 @@ impl Replica {
             }
         }
         Ok(())
+    }
+
+    /// A follower in sync has all committed records, whatever its start has found.
+    pub(super) fn forget_lost_end(&self, state: &PartitionImage) {
+        let (id, log) = (self.shared.broker_id, self.log.local());
+        let losses = log.damage().unresolved();
+        if state.leader.is_some_and(|leader| leader != id)
+            && state.isr.contains(&id)
+            && losses.lost_end().is_some()
+            && let Err(error) = losses.forget_lost_end()
+        {
+            warn!(partition = %log.topic_partition(), %error, "cannot note that the log is whole");
+        }
     }
 
     fn take_planned_cut(&self) -> Option<PlannedCut> {

@@ -48,6 +48,7 @@ impl Partition {
         let mut role = self.lock_role(state)?;
         // It belongs to the topic, so it holds even if the partition's state is outdated.
         role.set_intake(intake);
+        replica.forget_lost_end(state);
         let mut next = next_role(role.current(), state, replica.shared.broker_id, broker_epoch);
         if next == NextRole::Unchanged {
             return Ok(());

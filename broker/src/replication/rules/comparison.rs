@@ -2,7 +2,7 @@
 
 use ottla_common::types::BrokerId;
 use ottla_metadata::image::PartitionImage;
-use ottla_storage::scrub::comparison::Verdict;
+use ottla_storage::scrub::comparison::Agreement;
 
 /// The other replicas in sync, beginning with the next one. If each replica equals its first, all
 /// are equal. A replica that is out of sync has none: it may be about to truncate.
@@ -16,14 +16,14 @@ pub fn counterparts(state: &PartitionImage, own_id: BrokerId) -> Vec<BrokerId> {
 
 /// A replica gives way only to at least two others that all agree. `others` may end at the first
 /// hash that equals `own`.
-pub fn verdict(own: u64, others: &[(BrokerId, u64)]) -> Verdict {
+pub fn verdict(own: u64, others: &[(BrokerId, u64)]) -> Agreement {
     match others {
-        [] => Verdict::Unknown,
-        _ if others.iter().any(|(_, hash)| *hash == own) => Verdict::Equal,
+        [] => Agreement::Unknown,
+        _ if others.iter().any(|(_, hash)| *hash == own) => Agreement::Equal,
         [(_, first), rest @ ..] if !rest.is_empty() && rest.iter().all(|(_, it)| it == first) => {
-            Verdict::Outvoted
+            Agreement::Outvoted
         }
-        [(broker, _), ..] => Verdict::Differs(*broker),
+        [(broker, _), ..] => Agreement::Differs(*broker),
     }
 }
 
@@ -43,11 +43,11 @@ mod tests {
     #[test]
     fn one_other_replica_outvotes_nobody() {
         let (second, third) = (BrokerId(2), BrokerId(3));
-        assert_eq!(verdict(7, &[]), Verdict::Unknown);
-        assert_eq!(verdict(7, &[(second, 7)]), Verdict::Equal);
-        assert_eq!(verdict(7, &[(second, 8), (third, 7)]), Verdict::Equal);
-        assert_eq!(verdict(7, &[(second, 8)]), Verdict::Differs(second));
-        assert_eq!(verdict(7, &[(second, 8), (third, 9)]), Verdict::Differs(second));
-        assert_eq!(verdict(7, &[(second, 8), (third, 8)]), Verdict::Outvoted);
+        assert_eq!(verdict(7, &[]), Agreement::Unknown);
+        assert_eq!(verdict(7, &[(second, 7)]), Agreement::Equal);
+        assert_eq!(verdict(7, &[(second, 8), (third, 7)]), Agreement::Equal);
+        assert_eq!(verdict(7, &[(second, 8)]), Agreement::Differs(second));
+        assert_eq!(verdict(7, &[(second, 8), (third, 9)]), Agreement::Differs(second));
+        assert_eq!(verdict(7, &[(second, 8), (third, 8)]), Agreement::Outvoted);
     }
 }

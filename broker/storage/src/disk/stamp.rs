@@ -1,9 +1,9 @@
 //! Says on a segment file itself whose it is. Batches do not name their partition, so a file that
 //! was moved in from another log would pass every checksum.
 //!
-//! The extended attribute `user.ottla.segment` has the CRC-32C of `TOPIC-PARTITION/BASE_OFFSET`, in
-//! 4 bytes, which fit into the inode. A file without it is taken as it is: Kafka's, a plain copy,
-//! and any on a file system without such attributes.
+//! The extended attribute `user.ottla.segment` has the CRC-32C of `TOPIC-PARTITION/BASE_OFFSET`,
+//! twice, so that a damaged stamp counts as none. These 8 bytes fit into the inode. A file without
+//! a stamp is taken as it is: Kafka's, a plain copy, and any on a file system without attributes.
 
 use std::fs::File;
 use std::path::Path;
@@ -26,13 +26,15 @@ impl Stamp {
         Some(Self(crc32c::checksum(format!("{log}/{base_offset}").as_bytes()).to_be_bytes()))
     }
 
-    pub(super) fn read(file: &File) -> Option<Self> {
-        let mut bytes = [0; 4];
-        (fgetxattr(file, ATTRIBUTE, &mut bytes).ok()? == bytes.len()).then_some(Self(bytes))
+    pub(crate) fn read(file: &File) -> Option<Self> {
+        let mut bytes = [[0; 4]; 2];
+        let count = fgetxattr(file, ATTRIBUTE, bytes.as_flattened_mut()).ok()?;
+        let [stamp, copy] = bytes;
+        (count == size_of_val(&bytes) && stamp == copy).then_some(Self(stamp))
     }
 
-    pub(super) fn write(self, file: &File) {
+    pub(crate) fn write(self, file: &File) {
         // Without a stamp, only a scrub tells the file from another log's.
-        let _ = fsetxattr(file, ATTRIBUTE, &self.0, XattrFlags::empty());
+        let _ = fsetxattr(file, ATTRIBUTE, [self.0; 2].as_flattened(), XattrFlags::empty());
     }
 }

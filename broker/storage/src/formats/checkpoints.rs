@@ -45,11 +45,13 @@ pub(crate) const MISSING_OFFSETS_FILE: &str = "missing-offsets";
 pub(crate) const EPOCH_NOTE_FILE: &str = "latest-leader-epoch";
 /// The missing offsets that await a copy from another replica, in the same format.
 pub(crate) const DAMAGED_OFFSETS_FILE: &str = "damaged-offsets";
+/// The offsets at which a scrub has found other records on another replica, in the same format.
+pub(crate) const DIFFERING_OFFSETS_FILE: &str = "differing-offsets";
 /// One entry: the log and the segment that the scrub has checked last.
 pub(crate) const SCRUB_FILE: &str = "scrub-offset-checkpoint";
 
 /// A file's place in this list, from 1, is the number of tabs that identify it.
-const TABBED_FILES: [&str; 9] = [
+const TABBED_FILES: [&str; 10] = [
     RECOVERY_POINT_FILE,
     HIGH_WATERMARK_FILE,
     LOG_START_FILE,
@@ -59,6 +61,7 @@ const TABBED_FILES: [&str; 9] = [
     MISSING_OFFSETS_FILE,
     DAMAGED_OFFSETS_FILE,
     EPOCH_NOTE_FILE,
+    DIFFERING_OFFSETS_FILE,
 ];
 
 /// The offsets from `first` up to, but not including, `next`. Among missing offsets, an empty range

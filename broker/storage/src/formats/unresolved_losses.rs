@@ -66,6 +66,11 @@ impl UnresolvedLosses {
         }
     }
 
+    /// The log has been cut at `end`, and may get the gaps behind that back without their markers.
+    pub(crate) fn reopen_behind(&mut self, end: i64) {
+        self.pending.extend(self.settled.extract_if(.., |settled| settled.gap.end > end));
+    }
+
     pub(crate) fn read(
         file_system: &FileSystem,
         folder: &Path,

@@ -27,8 +27,11 @@ use super::Journal;
 use super::file::{DAMAGED_FILE, EARLIER_FILES, FILES, KEPT_FILE, PENDING_FILE};
 use super::format::{CommitBuffer, EntryPlace, LapId};
 use super::lap_reader::LapReader;
+use crate::disk::discard::Discard;
 use crate::disk::files::{AroundBadBlocks, DataFile, copy};
 use crate::disk::folder_names::parse_folder;
+use crate::disk::salvage::salvage;
+use crate::disk::trash::Trash;
 use crate::disk::volume::{Unsynced, sync_all};
 use crate::formats::checkpoints::{CheckpointOffsets, Content, read_topic_id};
 use crate::segment::batch_scan::{
@@ -72,6 +75,7 @@ impl Journal {
     pub(crate) fn replay(
         &self,
         recovery_points: &CheckpointOffsets,
+        trash: &Trash,
     ) -> Result<Replayed, StorageError> {
         let mut laps = Vec::new();
         // Oldest first. Files of both names are left by an earlier version that ran after this one.
@@ -85,7 +89,7 @@ impl Journal {
         }
         let (segments, rolled_folders, outcome) = Default::default();
         let mut replay =
-            Replay { journal: self, recovery_points, segments, rolled_folders, outcome };
+            Replay { journal: self, trash, recovery_points, segments, rolled_folders, outcome };
         for lap in &laps {
             lap.for_each_entry(|place, batches| {
                 replay.apply(place, batches);
@@ -196,6 +200,7 @@ impl Journal {
 
 struct Replay<'a> {
     journal: &'a Journal,
+    trash: &'a Trash,
     recovery_points: &'a CheckpointOffsets,
     /// By path.
     segments: BTreeMap<PathBuf, ReplayedSegment>,
@@ -253,7 +258,18 @@ impl Replay<'_> {
             self.segments.insert(path.clone(), opened);
         }
         let Some(segment) = self.segments.get_mut(&path) else { return Ok(false) };
-        segment.write(place, batches).map_err(StorageError::io("replay the journal into", &path))
+        let mut written = segment.write(place, batches);
+        // A write of a part of a block reads that block too.
+        if written.is_err() && segment.file.as_ref().and_then(DataFile::first_failed_read).is_some()
+        {
+            let (file_system, topic_id) = (&self.journal.file_system, Some(place.topic_id));
+            salvage(file_system, &path, &|reason| {
+                Discard::new(self.trash, name, topic_id, reason)
+            })?;
+            segment.file = Some(file_system.open(&path).map_err(StorageError::io("open", &path))?);
+            written = segment.write(place, batches);
+        }
+        written.map_err(StorageError::io("replay the journal into", &path))
     }
 
     /// Creates a missing segment, unless retention has deleted it or the log has another history.
@@ -287,7 +303,8 @@ impl Replay<'_> {
 
 /// Whether a segment has an intact batch that reaches `offset`.
 fn has_offsets_from(file: &DataFile, offset: i64) -> io::Result<bool> {
-    let mut scan = BatchScan::new(file, 0, file.length()?, SEQUENTIAL_PIECE_BYTES);
+    let readable = AroundBadBlocks::new(file);
+    let mut scan = BatchScan::new(&readable, 0, file.length()?, SEQUENTIAL_PIECE_BYTES);
     loop {
         match scan.next_batch() {
             Ok(Some(batch)) if batch.header.last_offset() >= offset => {

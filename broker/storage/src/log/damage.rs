@@ -1,6 +1,7 @@
 //! The damage of a log, as the broker sees and reports it. The head of [`log`](super) defines the
 //! words for its kinds.
 
+mod differences;
 mod freshness;
 mod losses;
 mod unresolved;
@@ -17,7 +18,7 @@ use super::segments::segments_from;
 use crate::formats::checkpoints::OffsetRange;
 use crate::formats::leader_epochs::{EpochEntry, LeaderEpochs};
 use crate::segment::Segment;
-pub use crate::segment::damage::Difference;
+pub use differences::{Difference, LogDifferences};
 use freshness::Freshness;
 use losses::Losses;
 pub use unresolved::LogLosses;
@@ -66,6 +67,8 @@ pub fn start_before_losses(start: i64, missing: &[OffsetRange]) -> i64 {
 pub(crate) struct DamageRecord {
     losses: Losses,
     unresolved: Unresolved,
+    /// Changed under the writer's lock.
+    differences: Mutex<Vec<Difference>>,
     /// Why the last repair has left damage, by its first offset.
     obstacles: Mutex<BTreeMap<i64, Obstacle>>,
     doubts: EpochDoubts,
@@ -86,12 +89,14 @@ impl DamageRecord {
         missing: Vec<OffsetRange>,
         repairable: Vec<OffsetRange>,
         unresolved: Unresolved,
+        differences: Vec<Difference>,
         doubts: EpochDoubts,
         log_end_offset: i64,
     ) -> Self {
         let (losses, freshness) =
             (Losses::new(missing, repairable), Freshness::new(log_end_offset));
-        Self { losses, unresolved, obstacles: Mutex::default(), doubts, freshness }
+        let (differences, obstacles) = (Mutex::new(differences), Mutex::default());
+        Self { losses, unresolved, differences, obstacles, doubts, freshness }
     }
 }
 
@@ -128,11 +133,8 @@ impl<'a> LogDamage<'a> {
             || self.log.segments.load().iter().any(|it| needs_repair(it))
     }
 
-    /// The first that the scrub has found, and that no majority decides.
-    pub fn difference(&self) -> Option<Difference> {
-        let (segments, offsets) = (self.log.segments.load(), self.log.offsets());
-        let mut all = segments.iter().filter_map(|segment| segment.condition().difference());
-        all.find(|found| offsets.start < found.offsets.end && found.offsets.start < offsets.end)
+    pub fn differences(&self) -> LogDifferences<'a> {
+        LogDifferences { log: self.log }
     }
 
     /// The damaged and the awaited ranges, in order.

@@ -76,6 +76,12 @@ impl StartMark {
         Ok(())
     }
 
+    /// Needs the writer's lock. For a folder that has lost its files.
+    pub(crate) fn restore(&self) -> Result<(), StorageError> {
+        let offset = std::mem::take(&mut self.state.lock().offset);
+        self.write(offset)
+    }
+
     pub(crate) fn sync(&self) -> Result<(), StorageError> {
         let mut state = self.state.lock();
         if !state.is_synced {

@@ -23,6 +23,7 @@ use super::start_mark::StartMark;
 use super::written_start::WrittenStart;
 use crate::disk::discard::Reason;
 use crate::error::StorageError;
+use crate::formats::meta_properties;
 use crate::log_config::LogConfig;
 use crate::offsets::OffsetTracker;
 use crate::segment::Segment;
@@ -106,6 +107,23 @@ impl LogWriter {
         checkpoints.write_log_starts().map_err(|error| self.folder.failed(error))
     }
 
+    /// Creates the log's folder again if somebody has removed it. Repairs bring its segments back.
+    pub(crate) fn restore_folder(&mut self) -> Result<(), StorageError> {
+        let (file_system, path) = (self.folder.file_system(), self.folder.path());
+        // Without that file, the whole disk may be gone.
+        let meta_properties = || self.folder.dir().path().join(meta_properties::FILE);
+        if file_system.exists(path) || !file_system.exists(&meta_properties()) {
+            return Ok(());
+        }
+        tracing::error!(folder = %path.display(), "a log's folder has been removed: creating it again");
+        file_system.create_folder(path).map_err(StorageError::io("create", path))?;
+        self.folder.topic_id().map(|id| self.folder.set_topic_id(id)).transpose()?;
+        self.start_mark.restore()?;
+        self.segments.list().load().iter().for_each(|segment| segment.suspect());
+        let parent = self.folder.dir().path();
+        file_system.sync_folder(parent).map_err(StorageError::io("flush", parent))
+    }
+
     /// Closes the active segment and creates a new one.
     pub(crate) fn roll(
         &mut self,
@@ -119,6 +137,7 @@ impl LogWriter {
             return Ok(active);
         }
         let mut roll = || {
+            self.restore_folder()?;
             active.seal().map_err(active.error("close the indexes of"))?;
             self.take_snapshot(base_offset)?;
             self.segments.add(config, base_offset, now_ms)

@@ -161,7 +161,7 @@ fn load_logs(
     loaded.was_clean = dir.take_clean_shutdown()?;
     // Before any log is opened: flushed batches may be in the journal alone.
     let Replayed { mut ends, failed, is_damaged: is_journal_damaged } =
-        dir.journal().replay(&checkpoints.recovery_points)?;
+        dir.journal().replay(&checkpoints.recovery_points, dir.trash())?;
     let Folders { mut logs, futures, deleted } = list_folders(&config.file_system, loaded)?;
     let present: BTreeSet<&TopicPartition> =
         logs.iter().chain(futures.iter().map(|folder| &folder.topic_partition)).collect();

@@ -41,11 +41,9 @@ impl LogManager {
                 lost.next - 1
             ))
         })));
-        problems.extend(first_few(
-            logs.online
-                .iter()
-                .filter_map(|(name, log)| Some(format!("{name} {}", log.damage().difference()?))),
-        ));
+        problems.extend(first_few(logs.online.iter().filter_map(|(name, log)| {
+            Some(format!("{name} {}", log.damage().differences().undecided()?))
+        })));
         problems.extend(first_few(logs.online.iter().filter_map(|(name, log)| {
             Some(format!("{name} is not being compacted: {}", log.cleaning().failure()?))
         })));

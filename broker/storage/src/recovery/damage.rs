@@ -15,6 +15,7 @@ use tracing::{error, warn};
 use super::super::error::StorageError;
 use super::super::segment::{Segment, segment_file};
 use super::Recovery;
+use super::evidence::MARKER_BYTES;
 use super::invalid_bytes::{has_unwritten, refuse_old_format};
 use crate::disk::discard::Reason;
 use crate::disk::files::copy;
@@ -60,11 +61,12 @@ impl Recovery<'_> {
         let is_followed = next.is_some() || !later.is_empty();
         let invalid = failure.position..next.map_or(length, |next| next.position);
         let claimed = BatchScan::new(segment.file(), invalid.start, invalid.end, 0).next_batch();
-        if let Some(batch) = claimed.ok().flatten().filter(|batch| batch.end() == invalid.end) {
-            self.evidence.borrow_mut().note_damaged_batch(&batch);
-        }
-        let is_altered =
-            is_altered(segment, invalid, next.is_some()).map_err(segment.error("read"))?;
+        let claimed = claimed.ok().flatten().filter(|batch| batch.end() == invalid.end);
+        claimed.inspect(|batch| self.evidence.borrow_mut().note_damaged_batch(batch));
+        // A marker may end with zeros of its own.
+        let was_marker = claimed.is_some_and(|batch| batch.header.size_bytes() == MARKER_BYTES);
+        let is_altered = was_marker && self.options.is_same_boot
+            || is_altered(segment, invalid, next.is_some()).map_err(segment.error("read"))?;
         // The bytes were once complete if they are known to have been on disk, or if something
         // follows them and they are not a hole that a power cut has left. Nothing behind such a
         // hole was acknowledged, and keeping it would make a producer's retry look like a
@@ -236,13 +238,18 @@ impl Recovery<'_> {
     /// Records on disk that offsets are missing. Must be called before an empty batch replaces
     /// them, which hides the gap.
     pub(super) fn note_missing(&self, lost: OffsetRange) -> Result<(), StorageError> {
-        if lost.first >= lost.next || self.missing.borrow().contains(&lost) {
+        if !self.is_needed(lost) || self.missing.borrow().contains(&lost) {
             return Ok(());
         }
         let (folder, first, last) = (self.folder.display(), lost.first, lost.next - 1);
         error!(%folder, first, last, "records are missing that the log once had");
         self.evidence.borrow_mut().note_gap(lost)?;
         self.add_missing(lost)
+    }
+
+    /// Whether the range has offsets that nobody has deleted.
+    fn is_needed(&self, lost: OffsetRange) -> bool {
+        lost.first.max(self.options.log_start_offset) < lost.next
     }
 
     fn add_missing(&self, lost: OffsetRange) -> Result<(), StorageError> {
@@ -259,12 +266,15 @@ impl Recovery<'_> {
         lost: OffsetRange,
         knows_epochs: bool,
     ) -> Result<(), StorageError> {
+        if !self.is_needed(lost) {
+            return Ok(());
+        }
         if !knows_epochs {
-            self.gaps_without_epochs.borrow_mut().extend((lost.first < lost.next).then_some(lost));
+            self.gaps_without_epochs.borrow_mut().push(lost);
             return Ok(());
         }
         let mut repairable = self.repairable.borrow_mut();
-        if lost.first >= lost.next || repairable.contains(&lost) {
+        if repairable.contains(&lost) {
             return Ok(());
         }
         repairable.push(lost);
@@ -290,6 +300,14 @@ impl Recovery<'_> {
         is_last: bool,
     ) -> Result<(), StorageError> {
         let (file, base_offset) = (segment.file(), segment.base_offset());
+        // The log had no records, so somebody may have moved them here on purpose.
+        if self.options.was_clean && self.whole_until() == 0 {
+            let what = "it has segments that were written for another partition. To serve them, \
+                        remove their attribute with \"setfattr -x user.ottla.segment *.log\"; \
+                        otherwise move the partition's directory away";
+            let (path, what) = (self.folder.to_owned(), what.to_owned());
+            return Err(StorageError::WrongDirectory { path, what });
+        }
         error!(
             file = %file.path().display(),
             "the file was written for another partition or offset: moving it to the trash"

@@ -18,7 +18,7 @@ use crate::segment::aborted_index::AbortedEntry;
 use crate::segment::batch_scan::ScannedBatch;
 
 /// A transaction marker has one record, with a key and a value of fixed sizes.
-const MARKER_BYTES: usize = 78;
+pub(super) const MARKER_BYTES: usize = 78;
 
 /// Outlasts the attempts to open one log, since the first may rebuild files.
 pub(super) struct Evidence {
@@ -69,6 +69,12 @@ impl Evidence {
         });
     }
 
+    /// Whether the transaction index has a marker at this offset or behind it.
+    pub(super) fn has_abort_from(&self, offset: i64) -> bool {
+        let mut entries = self.aborted.iter().flat_map(BTreeMap::values).flatten();
+        entries.any(|entry| entry.last_offset >= offset)
+    }
+
     /// Takes the newest snapshot, unless it has one.
     pub(super) fn note_snapshots(
         &mut self,
@@ -108,6 +114,7 @@ impl Evidence {
     pub(super) fn finish(
         &mut self,
         missing: &[OffsetRange],
+        end: i64,
         expected: Option<&Expected>,
     ) -> Result<UnresolvedLosses, StorageError> {
         if self.is_file_damaged {
@@ -122,7 +129,10 @@ impl Evidence {
                 *blank = evidence;
             }
         }
-        if self.is_file_damaged || !self.new_gaps.is_empty() {
+        let settled_count = self.losses.settled.len();
+        self.losses.reopen_behind(end);
+        let is_reopened = self.losses.settled.len() < settled_count;
+        if self.is_file_damaged || is_reopened || !self.new_gaps.is_empty() {
             self.losses.write(&self.file_system, &self.folder)?;
         }
         Ok(self.losses.clone())

@@ -48,12 +48,16 @@ pub fn resolve_transactions(log: &Log, pace: Pace<'_>, now_ms: i64) -> Result<()
     Ok(())
 }
 
-/// For a log without other replicas that may have lost its end: the markers of its open
+/// For a log that may have lost its end, and has just begun a leader epoch: the markers of its open
 /// transactions may have been there, so it gets a gap with an offset for each.
 pub fn reserve_markers(log: &Log, now_ms: i64) -> Result<(), StorageError> {
+    if log.damage().unresolved().lost_end().is_none() {
+        return Ok(());
+    }
     let mut writer = log.writer()?;
     let (first, count) = (log.log_end_offset(), log.open_transactions());
-    if log.damage().unresolved().lost_end() != Some(first) || count == 0 {
+    let ends_log = |gap: &OffsetRange| gap.first < gap.next && gap.next == first;
+    if count == 0 || log.damage().missing_offsets().iter().any(ends_log) {
         return Ok(());
     }
     let gap = OffsetRange { first, next: first.saturating_add_unsigned(count as u64) };
@@ -193,9 +197,12 @@ fn settle_gap(
     pace: Pace<'_>,
     now_ms: i64,
 ) -> Result<(), StorageError> {
-    let offsets = gap.first..gap.next;
-    let found =
-        if gap.first > log.local_start_offset() { find_placeholder(log, gap)? } else { None };
+    let (offsets, before) = (gap.first..gap.next, log.offsets());
+    // The log is fetching the gap again.
+    if before.start < gap.first && before.end < gap.next {
+        return Ok(());
+    }
+    let found = if gap.first > before.start { find_placeholder(log, gap)? } else { None };
     transactions.sort_by_key(|transaction| transaction.producer_id);
     let ended: Vec<_> = transactions.iter().filter(|it| it.needs_marker()).collect();
     if let Some(part) = found {
@@ -230,7 +237,11 @@ fn settle_gap(
         let (log, start_offset) = (log.topic_partition(), offsets.start);
         warn!(%log, producer_id, start_offset, ?outcome, "a lost transaction marker is back");
     }
-    log.damage().unresolved().change(&mut *log.writer()?, |losses| {
+    let mut writer = log.writer()?;
+    if log.offsets().truncations != before.truncations {
+        return Ok(());
+    }
+    log.damage().unresolved().change(&mut writer, |losses| {
         losses.pending.retain(|known| !transactions.iter().any(|done| done.is_same(known)));
         losses.settled.append(&mut transactions);
     })

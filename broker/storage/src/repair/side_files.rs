@@ -48,9 +48,9 @@ pub(super) fn settle_placeholders(log: &Log) -> Result<(), StorageError> {
         && replay_from(log, first.first)?
     {
         log.prepare_checkpoint()?;
-        let writer = log.writer()?;
+        let mut writer = log.writer()?;
         if log.offsets().truncations == truncations {
-            log.damage().note_repaired(&writer, &gone)?;
+            log.damage().note_repaired(&mut writer, &gone)?;
         }
     }
     Ok(())

@@ -14,10 +14,11 @@ use crate::disk::device::DeviceFile;
 use crate::error::StorageError;
 use crate::formats::checkpoints::OffsetRange;
 use crate::log::Log;
+use crate::log::damage::Difference;
 use crate::log::segments::segments_from;
 use crate::segment::Segment;
 use crate::segment::batch_scan::BatchScan;
-use crate::segment::damage::{Difference, Extent};
+use crate::segment::damage::Extent;
 use crate::segment::digest::{Digest, Runs};
 use crate::segment::verification::Findings;
 
@@ -30,7 +31,7 @@ pub struct Run {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum Agreement {
     Equal,
     /// No other replica has answered with a hash.
     Unknown,
@@ -45,11 +46,15 @@ pub struct Comparison {
     segment: Arc<Segment>,
     version: Version,
     runs: Vec<(Extent, u64)>,
+    committed_end: i64,
+    /// Of the committed batches, whether they are in a run or not.
+    pub size_bytes: u64,
 }
 
 impl Comparison {
     pub(super) fn new(segment: &Arc<Segment>, version: Version, runs: Runs) -> Self {
-        Self { segment: segment.clone(), version, runs: runs.finish() }
+        let (committed_end, size_bytes) = (runs.offsets.end, runs.size_bytes);
+        Self { segment: segment.clone(), version, committed_end, size_bytes, runs: runs.finish() }
     }
 
     pub fn runs(&self) -> Vec<Run> {
@@ -63,22 +68,33 @@ impl Comparison {
 
     /// Takes a verdict for each run. Those that are outvoted count as damaged from now on; returns
     /// how many ranges that makes.
-    pub fn conclude(self, log: &Log, verdicts: &[Verdict]) -> Result<usize, StorageError> {
-        let Self { segment, version, runs } = self;
+    pub fn conclude(self, log: &Log, verdicts: &[Agreement]) -> Result<usize, StorageError> {
+        let Self { segment, version, runs, committed_end, .. } = self;
         let mut writer = log.writer()?;
         if !version.is_current(log, &segment) {
             return Ok(0);
         }
         let judged = || runs.iter().map(|(extent, _)| extent).zip(verdicts);
-        let difference = judged().find_map(|(run, verdict)| match *verdict {
-            Verdict::Differs(broker) => Some(Difference { offsets: run.offsets.clone(), broker }),
-            _ => None,
+        let (known, whole) = (log.damage().differences().all(), segment.extent());
+        let committed = whole.offsets.start..whole.offsets.end.min(committed_end);
+        let differences = judged().filter_map(|(run, verdict)| {
+            let (broker, is_outvoted) = match *verdict {
+                Agreement::Equal => return None,
+                Agreement::Unknown => {
+                    return known.iter().find(|it| it.overlaps(&run.offsets)).cloned();
+                }
+                Agreement::Differs(broker) => (Some(broker), false),
+                Agreement::Outvoted => (None, true),
+            };
+            Some(Difference { offsets: run.offsets.clone(), broker, is_outvoted })
         });
-        if difference.is_some() || !verdicts.contains(&Verdict::Unknown) {
-            segment.condition().set_difference(difference);
+        log.damage().differences().replace(&writer, &committed, differences.collect())?;
+        let outvoted = judged().filter(|(_, verdict)| **verdict == Agreement::Outvoted);
+        let mut damage: Vec<Extent> = outvoted.map(|(run, _)| run.clone()).collect();
+        // What cannot be compared is not to be trusted in such a file.
+        if !damage.is_empty() && whole.offsets.start < log.offsets().cleaned {
+            damage = vec![whole];
         }
-        let outvoted = judged().filter(|(_, verdict)| **verdict == Verdict::Outvoted);
-        let damage: Vec<Extent> = outvoted.map(|(run, _)| run.clone()).collect();
         if damage.is_empty() {
             return Ok(0);
         }

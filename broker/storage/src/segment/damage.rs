@@ -1,13 +1,11 @@
 //! What is known or suspected of damage in a segment.
 
-use std::fmt;
 use std::io;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use ottla_common::types::BrokerId;
 use parking_lot::Mutex;
 
 use super::Segment;
@@ -30,26 +28,6 @@ impl Extent {
     }
 }
 
-/// Records that another replica has otherwise, with valid checksums on both sides.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Difference {
-    pub offsets: Range<i64>,
-    pub broker: BrokerId,
-}
-
-/// Follows the partition's name.
-impl fmt::Display for Difference {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { offsets: Range { start, end }, broker } = self;
-        write!(
-            f,
-            "differs from its replica on broker {broker} within offsets {start} to {}, and no \
-             majority says which is right",
-            end - 1
-        )
-    }
-}
-
 #[derive(Debug, Default)]
 pub(crate) struct DamageState {
     /// In order. Changed under the writer's lock.
@@ -64,8 +42,6 @@ pub(crate) struct DamageState {
     needs_new_file: AtomicBool,
     /// Some of the known damage has valid checksums, so no check finds it again.
     is_outvoted: AtomicBool,
-    /// What the last comparison could not decide.
-    difference: Mutex<Option<Difference>>,
     /// Reads that begin before this position are verified.
     distrusted_bytes: AtomicU64,
     /// See [`Findings::has_own_epochs`].
@@ -96,14 +72,6 @@ impl DamageState {
     /// Keeps the known damage until the segment is rewritten.
     pub(crate) fn note_outvoted(&self) {
         self.is_outvoted.store(true, Ordering::Relaxed);
-    }
-
-    pub(crate) fn difference(&self) -> Option<Difference> {
-        self.difference.lock().clone()
-    }
-
-    pub(crate) fn set_difference(&self, difference: Option<Difference>) {
-        *self.difference.lock() = difference;
     }
 }
 

@@ -1,5 +1,6 @@
 //! Hashes runs of batches, so that replicas can be compared without sending their records.
 
+use std::cmp::Reverse;
 use std::ops::Range;
 
 use ottla_protocol::record_batch::BatchHeader;
@@ -7,7 +8,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::batch_scan::ScannedBatch;
 use super::damage::Extent;
-use crate::limits::COMPARED_BYTES;
+use crate::limits::{COMPARED_BYTES, COMPARED_RUNS_MAX};
 
 /// The hash of consecutive batches whose CRCs were verified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,38 +35,51 @@ impl Digest {
     }
 }
 
-/// Divides the batches of a segment that lie within some offsets into runs.
+/// Divides the batches of a segment that lie within some offsets into runs. What compaction has
+/// changed ends a run.
 #[derive(Debug)]
 pub(crate) struct Runs {
-    offsets: Range<i64>,
-    runs: Vec<(Extent, Option<Digest>)>,
+    pub offsets: Range<i64>,
+    runs: Vec<(Extent, Digest)>,
+    /// Of all batches within the offsets.
+    pub size_bytes: u64,
 }
 
 impl Runs {
     pub(crate) fn within(offsets: Range<i64>) -> Self {
-        Self { offsets, runs: Vec::new() }
+        Self { offsets, runs: Vec::new(), size_bytes: 0 }
     }
 
     /// Has to see the batches in order.
     pub(crate) fn see(&mut self, batch: &ScannedBatch) {
-        let Extent { positions, offsets } = batch.extent();
-        if offsets.start < self.offsets.start || offsets.end > self.offsets.end {
+        let extent = batch.extent();
+        if extent.offsets.start < self.offsets.start || extent.offsets.end > self.offsets.end {
             return;
         }
-        match self.runs.last_mut().filter(|(run, _)| run.size_bytes() < COMPARED_BYTES) {
-            Some((run, digest)) => {
-                (run.positions.end, run.offsets.end) = (positions.end, offsets.end);
-                *digest = digest.and_then(|digest| digest.with(&batch.header));
+        self.size_bytes += extent.size_bytes();
+        if let Some((run, digest)) = self.runs.last_mut()
+            && run.size_bytes() < COMPARED_BYTES
+            && let Some(longer) = digest.with(&batch.header)
+        {
+            (run.positions.end, run.offsets.end) = (extent.positions.end, extent.offsets.end);
+            *digest = longer;
+        } else if let Some(digest) = Digest::starting_at(extent.offsets.start).with(&batch.header) {
+            if self.runs.len() >= 2 * COMPARED_RUNS_MAX {
+                self.keep_largest();
             }
-            None => {
-                let digest = Digest::starting_at(offsets.start).with(&batch.header);
-                self.runs.push((batch.extent(), digest));
-            }
+            self.runs.push((extent, digest));
         }
     }
 
-    /// Those that can be compared, with their hashes.
-    pub(crate) fn finish(self) -> Vec<(Extent, u64)> {
-        self.runs.into_iter().filter_map(|(run, digest)| Some((run, digest?.hash))).collect()
+    fn keep_largest(&mut self) {
+        self.runs.sort_by_key(|(run, _)| Reverse(run.size_bytes()));
+        self.runs.truncate(COMPARED_RUNS_MAX);
+        self.runs.sort_by_key(|(run, _)| run.positions.start);
+    }
+
+    /// In order, with their hashes.
+    pub(crate) fn finish(mut self) -> Vec<(Extent, u64)> {
+        self.keep_largest();
+        self.runs.into_iter().map(|(run, digest)| (run, digest.hash)).collect()
     }
 }

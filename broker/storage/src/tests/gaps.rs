@@ -10,6 +10,7 @@ use super::repair::Replica;
 use super::*;
 use crate::formats::checkpoints::OffsetRange;
 use crate::formats::leader_epochs::EpochEntry;
+use crate::log::tier::EarlierRecords;
 use crate::log_manager::{LogManager, LogManagerConfig};
 
 /// A directory with one log of 40 records, 6 in each segment.
@@ -338,4 +339,28 @@ fn many_lost_segments_come_back_in_segments_of_the_usual_size() {
         assert!(largest.unwrap() <= 2 * u64::from(own.log.config().segment_bytes));
         assert_eq!(own.scrub(), 0);
     }
+}
+
+#[test]
+fn a_lost_start_that_the_bucket_supplies_is_not_missing() {
+    let site = Site::new(false, |_, _| {});
+    let batches = std::fs::read(site.path(&in_log(6, "log"))).unwrap().into();
+    remove_segments(&site.path("t-0"), 0..12);
+    let (_manager, log) = site.open();
+    log.damage().skip_lost_start(NOW_MS).unwrap();
+    let producers = Default::default();
+    let records = EarlierRecords { base_offset: 6, end_offset: 12, batches, producers };
+    assert!(log.prepend(records, NOW_MS).unwrap());
+    assert_eq!(missing(&log), [(0, 6)]);
+}
+
+#[test]
+fn damage_to_deleted_records_is_no_loss() {
+    let site = Site::new(false, |_, log| _ = log.advance_log_start_offset(38).unwrap());
+    let path = site.path(&in_log(36, "log"));
+    let mut bytes = std::fs::read(&path).unwrap();
+    bytes[100] ^= 1;
+    std::fs::write(path, bytes).unwrap();
+    let (_manager, log) = site.open();
+    assert_eq!((offsets_of(&log), missing(&log)), (vec![38, 39], vec![]));
 }

@@ -18,7 +18,7 @@ const ACTIVE: &str = "00000000000000000036.log";
 
 pub(super) struct Replica {
     pub log: Log,
-    fixture: Fixture,
+    pub fixture: Fixture,
 }
 
 impl Replica {
@@ -28,7 +28,7 @@ impl Replica {
         Self { log: fixture.open(), fixture }
     }
 
-    fn with(config: LogConfig, write: impl Fn(&Log)) -> Self {
+    pub(super) fn with(config: LogConfig, write: impl Fn(&Log)) -> Self {
         let fixture = Fixture::new(config);
         let log = fixture.open();
         write(&log);
@@ -43,7 +43,7 @@ impl Replica {
     }
 
     /// Changes the last byte of the batch with this offset.
-    fn flip_batch(&self, offset: i64) {
+    pub(super) fn flip_batch(&self, offset: i64) {
         let segment = self.log.segments().find(offset).unwrap();
         let end = segment.find_batch(offset).unwrap().unwrap().end();
         self.flip(&format!("{:020}.log", segment.base_offset()), end as usize - 1, 1);
@@ -69,7 +69,7 @@ impl Replica {
         found
     }
 
-    fn damage(&self) -> Vec<(i64, i64)> {
+    pub(super) fn damage(&self) -> Vec<(i64, i64)> {
         let ranges = self.log.damage().ranges().into_iter().map(|range| range.offsets);
         ranges.map(|Range { start, end }| (start, end)).collect()
     }
@@ -100,7 +100,7 @@ impl Replica {
     }
 
     /// Where a fetch ends.
-    fn read(&self, offset: i64) -> Result<i64, LogReadError> {
+    pub(super) fn read(&self, offset: i64) -> Result<i64, LogReadError> {
         let upper_bound = self.log.log_end_offset();
         let request =
             LogReadRequest { offset, max_bytes: 1 << 20, min_one_batch: true, upper_bound };

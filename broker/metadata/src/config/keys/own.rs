@@ -43,7 +43,7 @@ config_keys! {
     Long "log.trash.retention.ms" = "86400000", AtLeast(0), ClusterWide, Works:
         "How long deleted topics and other discarded records stay in the trash; 0 for no trash.";
     Boolean "log.verify.cold.reads" = "true", Any, ClusterWide, Works:
-        "Verify the checksums of records that are read from the disk rather than the page cache.";
+        "Verify the checksums of records that may come from the disk rather than from memory.";
     Int "metrics.series.max" = "10000", AtLeast(1), ClusterWide, Works:
         "Most partitions, and most offsets of groups, with series of their own on each broker.";
 }

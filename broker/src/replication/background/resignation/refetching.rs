@@ -160,7 +160,7 @@ impl Resignation {
             // A state that is missing from the tree has no epoch to compare with.
             let state = state.filter(|state| state.state_mzxid != Zxid(0));
             let owner = ownership(image, self.broker_id, name, found.topic_id);
-            // The leader has no other batch in the place of a committed one.
+            // Only an unclean election puts another batch in the place of a committed one.
             let may_diverge = start_offset >= found.log.high_watermark();
             let is_dropped = |state| {
                 is_false_epoch(leader_epoch, state, is_tree_old)

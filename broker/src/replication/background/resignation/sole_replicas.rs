@@ -7,7 +7,7 @@ use ottla_common::panics;
 use ottla_common::types::{TopicPartition, Uuid};
 use ottla_storage::error::StorageError;
 use ottla_storage::log::Log;
-use ottla_storage::repair::{reserve_markers, resolve_transactions};
+use ottla_storage::repair::resolve_transactions;
 use tracing::warn;
 
 use super::KeptLogs;
@@ -16,7 +16,6 @@ pub(super) async fn accept_losses(
     kept: &KeptLogs,
     alone: Vec<TopicPartition>,
     outdated: &BTreeSet<Uuid>,
-    has_bucket: bool,
 ) {
     for name in alone {
         let is_outdated = kept.is_in(&name, outdated);
@@ -24,20 +23,16 @@ pub(super) async fn accept_losses(
         let Some(log) = log.filter(|log| is_outdated || log.damage().has_losses()) else {
             continue;
         };
-        let accepting = tokio::task::spawn_blocking(move || accept(&log, is_outdated, has_bucket));
+        let accepting = tokio::task::spawn_blocking(move || accept(&log, is_outdated));
         if let Some(Err(error)) = panics::propagate(accepting.await) {
             warn!(partition = %name, %error, "cannot settle the losses of a log yet");
         }
     }
 }
 
-fn accept(log: &Log, is_outdated: bool, has_bucket: bool) -> Result<(), StorageError> {
+fn accept(log: &Log, is_outdated: bool) -> Result<(), StorageError> {
     if is_outdated {
         log.damage().unresolved().note_lost_end()?;
-    }
-    // The backup may continue the log where it ends, and knows how its transactions ended.
-    if !has_bucket {
-        reserve_markers(log, wall_time_ms())?;
     }
     resolve_transactions(log, &|_| true, wall_time_ms())
 }

@@ -92,7 +92,7 @@ fn loss_of(log: &Log) -> Option<String> {
 }
 
 fn difference_of(log: &Log) -> Option<String> {
-    Some(format!("{} {}", log.topic_partition(), log.damage().difference()?))
+    Some(format!("{} {}", log.topic_partition(), log.damage().differences().undecided()?))
 }
 
 async fn until_unresponsive(log: &Log) {
@@ -162,11 +162,8 @@ impl Job {
             return Ok(Some(i64::MAX));
         }
         let scrubbed = checked.map_err(|error| format!("cannot be checked: {error}"))?;
-        let Some(Scrubbed { checked, is_uncompared }) = scrubbed else { return Ok(None) };
-        let failure = format!("{name} was not compared: that takes two replicas that are in sync");
-        if is_uncompared && !progress.failures.contains(&failure) {
-            progress.failures.push(failure);
-        }
+        let Some(Scrubbed { checked, uncompared_bytes }) = scrubbed else { return Ok(None) };
+        progress.uncompared_bytes += uncompared_bytes;
         progress.checked_bytes += checked.size_bytes;
         progress.damaged_ranges += checked.damaged_ranges;
         progress.rebuilt_indexes += usize::from(checked.has_new_indexes);

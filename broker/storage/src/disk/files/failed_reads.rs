@@ -19,6 +19,8 @@ use crate::error::{UnreadableFile, is_bad_block};
 pub(super) struct Owner {
     is_suspect: Arc<AtomicBool>,
     stamp: Option<Stamp>,
+    /// A start reads a foreign file too, to move it to the trash.
+    accepts_foreign: AtomicBool,
 }
 
 /// What a file's path leads to.
@@ -32,7 +34,8 @@ pub(crate) enum Whereabouts {
 impl DataFile {
     /// Has failed reads set `is_suspect`. A file with another stamp is not reopened as this one.
     pub(crate) fn owned_by(mut self, is_suspect: &Arc<AtomicBool>, stamp: Option<Stamp>) -> Self {
-        self.owner = Some(Owner { is_suspect: is_suspect.clone(), stamp });
+        let (is_suspect, accepts_foreign) = (is_suspect.clone(), AtomicBool::new(false));
+        self.owner = Some(Owner { is_suspect, stamp, accepts_foreign });
         self
     }
 
@@ -46,10 +49,16 @@ impl DataFile {
 
     /// Whether the file is another segment's. One without a stamp gets it.
     pub(crate) fn is_foreign(&self) -> io::Result<bool> {
-        match Stamp::read(&*self.handle()?) {
-            None => self.write_stamp().map(|()| false),
-            Some(found) => Ok(self.stamp().is_some_and(|own| own != found)),
-        }
+        let Some(Owner { stamp: Some(own), accepts_foreign, .. }) = &self.owner else {
+            return Ok(false);
+        };
+        accepts_foreign.store(true, Ordering::Relaxed);
+        let is_foreign = match Stamp::read(&*self.handle()?) {
+            None => self.write_stamp().map(|()| false)?,
+            Some(found) => found != *own,
+        };
+        accepts_foreign.store(is_foreign, Ordering::Relaxed);
+        Ok(is_foreign)
     }
 
     pub(super) fn check_reopened(&self, opened: io::Result<File>) -> io::Result<File> {
@@ -59,7 +68,10 @@ impl DataFile {
             }
             opened => opened?,
         };
-        if self.stamp().is_some_and(|own| Stamp::read(&file).is_some_and(|found| found != own)) {
+        if let Some(Owner { stamp: Some(own), accepts_foreign, .. }) = &self.owner
+            && !accepts_foreign.load(Ordering::Relaxed)
+            && Stamp::read(&file).is_some_and(|found| found != *own)
+        {
             return Err(self.unreadable(io::Error::other("another segment has taken its place")));
         }
         Ok(file)
@@ -111,7 +123,7 @@ impl DataFile {
         failure.filter(|failure| UnreadableFile::within(failure).is_some()).unwrap_or(error)
     }
 
-    pub(super) fn first_failed_read(&self) -> Option<io::Error> {
+    pub(crate) fn first_failed_read(&self) -> Option<io::Error> {
         let mut piece = vec![0; COPY_PIECE_BYTES];
         let mut positions = (0..self.length().ok()?).step_by(COPY_PIECE_BYTES);
         let failure = positions.find_map(|position| self.read_at(&mut piece, position).err());

@@ -96,7 +96,7 @@ impl LogDamage<'_> {
         missing.first().inspect(|first| self.report_refetch(first.first));
         writer.refetch_missing(&missing, &self.log.config())?;
         self.clear_missing();
-        Ok(())
+        self.unresolved().note_truncation(&mut writer)
     }
 
     /// [`LogDamage::refetch_missing`] for records that the log has, and that may be wrong.
@@ -347,11 +347,15 @@ impl LogDamage<'_> {
 
     pub(crate) fn note_repaired(
         &self,
-        writer: &LogWriter,
+        writer: &mut LogWriter,
         repaired: &[OffsetRange],
     ) -> Result<(), StorageError> {
         self.change_losses(writer, |ranges| {
             ranges.repairable.retain(|range| !repaired.contains(range))
+        })?;
+        let left = self.losses().ranges.lock().all();
+        self.unresolved().change(writer, |losses| {
+            losses.unexamined.retain(|evidence| left.iter().any(|gap| evidence.overlaps(*gap)));
         })
     }
 

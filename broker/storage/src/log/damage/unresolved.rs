@@ -8,6 +8,7 @@ use ottla_common::cluster_tree::InterruptedTransaction;
 use parking_lot::Mutex;
 
 use crate::error::StorageError;
+use crate::formats::checkpoints::OffsetRange;
 use crate::formats::unresolved_losses::UnresolvedLosses;
 use crate::log::Log;
 use crate::log::writer::LogWriter;
@@ -75,6 +76,35 @@ impl<'a> LogLosses<'a> {
         Ok(())
     }
 
+    pub(in crate::log) fn note_truncation(
+        &self,
+        writer: &mut LogWriter,
+    ) -> Result<(), StorageError> {
+        self.change(writer, |losses| losses.reopen_behind(self.log.log_end_offset()))
+    }
+
+    /// For a log that begins to lead: new records will take the offsets behind its end.
+    pub fn forget_behind_end(&self) -> Result<(), StorageError> {
+        let end = self.log.log_end_offset();
+        let is_behind = |pending: &InterruptedTransaction| pending.gap.end > end;
+        if !self.state().losses.lock().pending.iter().any(is_behind) {
+            return Ok(());
+        }
+        self.change(&mut *self.log.writer()?, |losses| losses.pending.retain(|it| !is_behind(it)))
+    }
+
+    /// The missing offsets, with those that markers have taken since. The lost markers may have
+    /// been anywhere in a gap, unless they fill it.
+    pub fn lost_offsets(&self) -> Vec<OffsetRange> {
+        let (mut missing, losses) = (self.log.damage().missing_offsets(), self.get());
+        for range in missing.iter_mut().filter(|range| range.first < range.next) {
+            let mut gaps = losses.pending.iter().chain(&losses.settled).map(|it| &it.gap);
+            let whole = gaps.find(|gap| gap.start == range.first);
+            range.next = whole.map_or(range.next, |gap| gap.end.max(range.next));
+        }
+        missing
+    }
+
     pub(in crate::log) fn may_lack_markers(&self) -> bool {
         self.state().may_lack_markers.load(Ordering::SeqCst)
     }
@@ -100,11 +130,13 @@ impl<'a> LogLosses<'a> {
     /// Whether [`resolve_transactions`](crate::repair::resolve_transactions) has work that waits
     /// for no operator. It may turn lost offsets into markers.
     pub fn can_be_resolved(&self) -> bool {
-        let losses = self.state().losses.lock();
-        let is_decided = |one: &InterruptedTransaction| {
-            losses.pending.iter().all(|other| other.gap != one.gap || other.outcome.is_some())
+        let (offsets, losses) = (self.log.offsets(), self.state().losses.lock());
+        let is_due = |one: &InterruptedTransaction| {
+            let mut same_gap = losses.pending.iter().filter(|other| other.gap == one.gap);
+            one.gap.start <= offsets.start
+                || one.gap.end <= offsets.end && same_gap.all(|other| other.outcome.is_some())
         };
-        !losses.unexamined.is_empty() || losses.pending.iter().any(is_decided)
+        !losses.unexamined.is_empty() || losses.pending.iter().any(is_due)
     }
 
     /// The transactions that wait for an operator, in the order of their gaps.

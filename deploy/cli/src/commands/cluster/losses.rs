@@ -13,7 +13,7 @@ use crate::output::Output;
 pub(crate) struct LossesArguments {
     /// Only these topics; all by default.
     topics: Vec<String>,
-    /// Acknowledge the listed losses, so that they no longer fail the health check or raise an alert.
+    /// Acknowledge the listed losses, so that they no longer fail the health check or alert.
     #[arg(long)]
     acknowledge: bool,
 }

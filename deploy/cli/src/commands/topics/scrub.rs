@@ -76,9 +76,14 @@ fn summary(status: &ScrubStatus) -> String {
         let segments = count_of(status.rebuilt_indexes, "segment");
         results.push(format!("rebuilt the indexes of {segments}"));
     }
-    let end =
-        if status.problems.is_empty() { "all replicas are intact" } else { "problems remain" };
-    results.push(end.to_owned());
+    results.push(match (status.problems.is_empty(), status.uncompared_bytes) {
+        (false, _) => "problems remain".to_owned(),
+        (true, 0) => "all replicas are intact".to_owned(),
+        (true, bytes) => format!(
+            "all checksums are right, but {} could not be compared with another replica",
+            size_text(bytes as f64)
+        ),
+    });
     let checked = size_text(status.checked_bytes as f64);
     format!("Checked {checked} of {}: {}", status.topic, results.join("; "))
 }

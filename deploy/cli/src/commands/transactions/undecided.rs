@@ -43,11 +43,26 @@ async fn undecided(admin: &Admin) -> anyhow::Result<Vec<(TopicPartition, Interru
     let mut found = Vec::new();
     for listed in lost_records::list(admin.cluster()).await? {
         let name = TopicPartition::new(listed.topic, listed.partition);
-        let waiting = listed.losses.transactions.into_iter().filter(|it| it.outcome.is_none());
-        found.extend(waiting.map(|transaction| (name.clone(), transaction)));
+        let all = listed.losses.transactions;
+        let waiting = all.iter().filter(|it| it.outcome.is_none());
+        found.extend(waiting.map(|transaction| (name.clone(), own_part(transaction, &all))));
     }
     found.sort_by_key(|(name, it)| (name.clone(), it.gap.start, it.offsets.start));
     Ok(found)
+}
+
+/// Without the records of its producer whose marker may be in an earlier gap.
+fn own_part(
+    one: &InterruptedTransaction,
+    all: &[InterruptedTransaction],
+) -> InterruptedTransaction {
+    let earlier = all.iter().filter(|other| {
+        other.producer_id == one.producer_id
+            && other.gap.end < one.offsets.end
+            && other.outcome != Some(TransactionOutcome::Continued)
+    });
+    let start = earlier.map(|other| other.gap.end).fold(one.offsets.start, i64::max);
+    InterruptedTransaction { offsets: start..one.offsets.end, ..one.clone() }
 }
 
 pub(super) async fn list(output: Output, admin: &Admin) -> anyhow::Result<()> {
@@ -118,6 +133,14 @@ pub(super) async fn decide(
         "records of producer {producer_id} at offsets {start_offset} to {} of {partition}",
         offsets.end - 1
     );
+    let filter = TransactionFilter { producer_ids: vec![producer_id], ..Default::default() };
+    let latest = admin.list_transactions(&filter).await.unwrap_or_default();
+    if outcome != TransactionOutcome::Continued && latest.iter().any(|it| it.state == "Ongoing") {
+        eprintln!(
+            "Warning: producer {producer_id} has an open transaction. If these records belong to \
+             it, the right outcome is \"continue\"."
+        );
+    }
     if !yes {
         eprintln!("The {records} will {effect}. This cannot be undone.");
         confirm("Decide it so?")?;

@@ -1,5 +1,5 @@
-//! Replaces a file that has bad blocks by a copy of the others. Recovery then starts over, and
-//! finds the bytes that stand for those blocks to be damaged.
+//! Replaces a file that has bad blocks by a copy of the others. Recovery then finds the bytes that
+//! stand for those blocks to be damaged, unless the journal has them.
 
 use std::path::Path;
 
@@ -9,7 +9,7 @@ use crate::disk::files::{FileSystem, copy};
 use crate::error::StorageError;
 
 /// Returns whether the file is the log's last segment with records, and its last block is bad.
-pub(super) fn salvage<'a>(
+pub(crate) fn salvage<'a>(
     file_system: &FileSystem,
     path: &Path,
     discard: &dyn Fn(Reason) -> Discard<'a>,
