@@ -28,8 +28,8 @@ use crate::log::Log;
 use crate::log::damage::Obstacle;
 use crate::log::placeholders::is_placeholder;
 use crate::scrub::{Medium, check_segment};
-use crate::segment::Segment;
 use crate::segment::damage::Extent;
+use crate::segment::{Segment, segment_file};
 use copies::{COPY_BYTES, Patch, fetch_patch, may_have_gaps};
 pub use copies::{CopiedBatches, CopyRefusal, WantedBatches, copy_for_repair};
 pub use markers::{reserve_markers, resolve_transactions};
@@ -336,6 +336,15 @@ impl<'a> Repair<'a> {
     fn close(&self, segment: &Arc<Segment>) -> Result<(), StorageError> {
         let mut writer = self.log.writer()?;
         if Arc::ptr_eq(segment, &self.log.segments().active()) {
+            // The roll writes to these files, which may have been removed.
+            for suffix in [".log", ".index", ".timeindex"] {
+                let path = segment_file(self.log.folder(), segment.base_offset(), suffix);
+                self.log
+                    .dir()
+                    .file_system()
+                    .open(&path)
+                    .map_err(StorageError::io("open", &path))?;
+            }
             writer.roll(&self.log.config(), self.log.log_end_offset(), self.now_ms)?;
         }
         Ok(())

@@ -72,6 +72,18 @@ impl OpenOptions {
         }
     }
 
+    /// For a directory that has lost its inventory. Nothing else shows that a transaction index is
+    /// whole, so all indexes are rebuilt.
+    pub(crate) fn without_inventory(self) -> Self {
+        Self {
+            was_clean: false,
+            recovery_point: 0,
+            known_end: self.known_end.max(self.recovery_point),
+            is_same_boot: self.is_same_boot || self.was_clean,
+            ..self
+        }
+    }
+
     /// For another attempt after damage was found where everything was thought to be intact:
     /// nothing is used unread, and invalid bytes are damage, not an incomplete write.
     pub(crate) fn distrusting(self) -> Self {

@@ -203,7 +203,7 @@ fn load_logs(
     let options = |topic_partition: &TopicPartition| {
         let options = OpenOptions::new(&checkpoints, topic_partition, now_ms);
         let known_end = ends.get(topic_partition).copied().unwrap_or(0);
-        OpenOptions {
+        let options = OpenOptions {
             was_clean,
             is_same_boot,
             known_end,
@@ -212,7 +212,10 @@ fn load_logs(
             may_be_kafkas,
             syncing,
             ..options
-        }
+        };
+        let has_lost_inventory = generation == GenerationFile::Verified
+            && dir.inventory().known(topic_partition).is_none();
+        if has_lost_inventory { options.without_inventory() } else { options }
     };
     for folder in futures {
         // The recovery point may be that of a log of the same name.

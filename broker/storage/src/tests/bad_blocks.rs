@@ -17,6 +17,7 @@ fn replica() -> (Replica, Arc<Faults>) {
     let config = LogConfig { segment_bytes: 10 * batch.len() as u32, ..LogConfig::default() };
     let (fixture, faults) = Fixture::with_faults(config);
     let log = fixture.open();
+    log.dir().set_verify_cold_reads(true);
     (0..30).for_each(|_| _ = append(&log, batch.clone()).unwrap());
     log.set_high_watermark(log.flush().unwrap());
     log.prepare_checkpoint().unwrap();
@@ -26,6 +27,7 @@ fn replica() -> (Replica, Arc<Faults>) {
 fn assert_repaired(own: &Replica) {
     let other = replica().0;
     own.repair_from(&other);
+    assert_eq!(own.log.damage().ranges(), []);
     assert_eq!((own.scrub(), own.log.dir().offline_reason()), (0, None));
     assert_eq!((offsets_of(&own.log), missing(&own.log)), ((0..30).collect(), vec![]));
     for name in [FIRST, ACTIVE] {
@@ -72,6 +74,7 @@ fn a_start_rebuilds_the_other_files_of_a_log_that_have_a_bad_block() {
         let (own, faults) = replica();
         faults.spoil(&own.fixture.path(&name), 0);
         let own = own.restarted();
+        own.scrub();
         assert_eq!(offsets_of(&own.log), (0..30).collect::<Vec<_>>(), "{name}");
         assert_eq!((own.damage(), own.log.dir().offline_reason()), (vec![], None), "{name}");
     }
@@ -147,8 +150,7 @@ fn a_folder_that_is_removed_while_its_log_is_open_comes_back() {
     let (own, _) = replica();
     std::fs::write(own.log.dir().path().join("meta.properties"), "").unwrap();
     std::fs::remove_dir_all(own.log.folder()).unwrap();
-    append(&own.log, records(BatchOptions::default(), 1, NOW_MS, 2900)).unwrap();
-    own.log.truncate_to(30).unwrap();
+    own.scrub();
     assert_repaired(&own);
     assert_repaired(&own.restarted());
 }
@@ -166,14 +168,14 @@ fn the_journal_is_replayed_into_a_segment_with_a_bad_block() {
 
 #[test]
 fn a_compacted_segment_of_another_length_is_distrusted_only_if_it_may_be_an_older_copy() {
-    let batch_bytes = records(BatchOptions::default(), 1, NOW_MS, 2900).len() as u64;
+    let batch_bytes = records(BatchOptions::default(), 1, NOW_MS, 10).len() as u64;
     let whole = 10 * batch_bytes;
     for (length, damage) in
         [(whole + 1, vec![]), (whole - 1, vec![(9, 10)]), (whole - batch_bytes, vec![(0, 10)])]
     {
         let own = Replica::with(compaction::compacted(), |log| {
             for key in 0..10 {
-                let value = "v".repeat(2900);
+                let value = "v".repeat(10);
                 compaction::put(log, BatchOptions::default(), &[(&key.to_string(), Some(&value))]);
             }
             compaction::roll(log);

@@ -261,7 +261,8 @@ fn random_losses_give_no_record_the_wrong_outcome() {
         resolve(&log);
         site.check(&log, &case);
         decisions += site.decide(&log);
-        assert_eq!(site.check(&log, &case), log.log_end_offset(), "{case}");
+        let left = log.damage().unresolved().get();
+        assert_eq!(site.check(&log, &case), log.log_end_offset(), "{case}: {left:?}");
         drop((manager, log));
         let log = site.open().1;
         resolve(&log);
