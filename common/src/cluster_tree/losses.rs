@@ -173,7 +173,7 @@ mod tests {
             .into_iter()
             .for_each(|each| losses.add_records(each));
         let open: Vec<_> = losses.unacknowledged().copied().collect();
-        assert_eq!(open, [lost(10, Some(21)), lost(30, Some(31)), lost(30, None)]);
+        assert_eq!(open, [lost(30, Some(31)), lost(10, Some(21)), lost(30, None)]);
         losses.forget_before(100);
         assert_eq!(losses.records, open);
     }

@@ -52,6 +52,8 @@ async fn a_loss_outlasts_its_replica_and_stays_acknowledged() {
     brokers.start_broker(1).await.unwrap();
     let admin = reconnect(&brokers).await;
     until_problems(&admin, &["records_lost"]).await;
+    let is_listed = async || !lost_records::list(admin.cluster()).await.unwrap().is_empty();
+    Polling::every_ms(20, TIMEOUT).until_true("the coordinators have the loss", is_listed).await;
     let plan = [(TopicPartition::new(TOPIC, 0), Some(vec![BrokerId(2)]))].into();
     admin.alter_partition_reassignments(&plan).await.unwrap().remove(0).1.unwrap();
     let has_left = async || !file(&brokers, 1, "log").exists();

@@ -24,6 +24,7 @@ use crate::replication::replica_manager::ReplicaManager;
 pub(crate) use znodes::{LossError, LossZnodes};
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+const LOOK_PAUSE_MIN: Duration = Duration::from_millis(50);
 
 /// What the tree has of a partition's losses, with what this replica has yet to add.
 pub(crate) fn losses_of(image: &MetadataImage, partition: &Partition) -> PartitionLosses {
@@ -71,11 +72,14 @@ pub(crate) struct LossKeeper {
 impl LossKeeper {
     pub(crate) async fn run(self, shutdown: Shutdown) {
         let looks = async {
+            let mut images = self.image.changed();
             loop {
                 if let Err(error) = self.look().await {
                     debug!(%error, "cannot record lost records yet");
                 }
-                tokio::time::sleep(LOOK_INTERVAL).await;
+                tokio::time::sleep(LOOK_PAUSE_MIN).await;
+                // A new leader reports at once, before its partition can move on.
+                let _ = tokio::time::timeout(LOOK_INTERVAL, images.changed()).await;
             }
         };
         shutdown.run_until_stopped(looks).await;

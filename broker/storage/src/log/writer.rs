@@ -115,7 +115,7 @@ impl LogWriter {
         if file_system.exists(path) || !file_system.exists(&meta_properties()) {
             return Ok(());
         }
-        tracing::error!(folder = %path.display(), "a log's folder has been removed: creating it again");
+        tracing::error!(folder = %path.display(), "a log's folder is gone: creating it again");
         file_system.create_folder(path).map_err(StorageError::io("create", path))?;
         self.folder.topic_id().map(|id| self.folder.set_topic_id(id)).transpose()?;
         self.start_mark.restore()?;

@@ -148,7 +148,8 @@ fn records_are_verified_once_they_may_have_left_the_memory() {
 #[test]
 fn a_folder_that_is_removed_while_its_log_is_open_comes_back() {
     let (own, _) = replica();
-    std::fs::write(own.log.dir().path().join("meta.properties"), "").unwrap();
+    let properties = "version=1\nnode.id=1\ncluster.id=AAAAAAAAAAAAAAAAAAAAAQ\n";
+    std::fs::write(own.log.dir().path().join("meta.properties"), properties).unwrap();
     std::fs::remove_dir_all(own.log.folder()).unwrap();
     own.scrub();
     assert_repaired(&own);

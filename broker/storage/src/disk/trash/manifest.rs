@@ -8,8 +8,7 @@
 use std::fmt::Write as _;
 
 use ottla_common::types::TopicPartition;
-
-use crate::formats::checkpoints::checksum_of;
+use ottla_protocol::crc32c;
 
 pub(super) const MANIFEST_FILE: &str = "manifest";
 
@@ -42,6 +41,10 @@ pub(super) fn encode(logs: &[TrashedLog]) -> String {
         text.insert_str(position, &word);
     }
     text
+}
+
+fn checksum_of(bytes: &[u8]) -> String {
+    format!("{:08x}", crc32c::checksum(bytes))
 }
 
 fn has_wrong_checksum(text: &str) -> bool {

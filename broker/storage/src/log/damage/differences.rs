@@ -57,7 +57,8 @@ impl fmt::Display for Difference {
         };
         write!(
             f,
-            "differs from {other} within offsets {first} to {last}, and no majority says which is right"
+            "differs from {other} within offsets {first} to {last}, and no majority says which \
+             is right"
         )
     }
 }
