@@ -26,7 +26,7 @@ use crate::error::StorageError;
 use crate::formats::checkpoints::OffsetRange;
 use crate::log::Log;
 use crate::log::damage::Obstacle;
-use crate::log::placeholders::is_placeholder;
+use crate::log::placeholders::find_placeholder;
 use crate::scrub::{Medium, check_segment};
 use crate::segment::damage::Extent;
 use crate::segment::{Segment, segment_file};
@@ -72,13 +72,6 @@ fn first_segment_in(log: &Log, bases: RangeInclusive<i64>) -> Option<Arc<Segment
     let segments = log.segments().load();
     let place = segments.partition_point(|segment| segment.base_offset() < *bases.start());
     segments.get(place).filter(|segment| bases.contains(&segment.base_offset())).cloned()
-}
-
-fn find_placeholder(log: &Log, range: OffsetRange) -> Result<Option<Extent>, StorageError> {
-    let Some(segment) = log.segments().find(range.first) else { return Ok(None) };
-    let found = segment.find_batch(range.first).map_err(|error| segment.scan_failed(error))?;
-    let found = found.filter(|batch| is_placeholder(&batch.header)).map(|batch| batch.extent());
-    Ok(found.filter(|found| found.offsets == (range.first..range.next)))
 }
 
 /// How a patch fits the damage at whose start it begins.

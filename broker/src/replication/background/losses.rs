@@ -59,6 +59,7 @@ fn add_own(losses: &mut PartitionLosses, partition: &Partition) {
             is_acknowledged,
         });
     }
+    losses.transactions.retain(|it| it.outcome.is_some() || !unresolved.is_supplied(it));
     losses.forget_before(start);
 }
 

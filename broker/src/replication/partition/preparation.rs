@@ -34,7 +34,7 @@ impl Replica {
             self.take_planned_cut();
             self.yield_to_bucket(state.leader_epoch)?;
             self.log.local().assign_leader_epoch(state.leader_epoch)?;
-            self.log.local().damage().unresolved().forget_behind_end()?;
+            self.log.local().damage().unresolved().forget_outside()?;
             self.end_uploaded_transactions(state.leader_epoch)?;
             reserve_markers(&self.log.local(), self.clock().time_ms())?;
         }

@@ -24,6 +24,10 @@ pub(crate) struct UnresolvedLosses {
     pub pending: Vec<InterruptedTransaction>,
     /// Those that the log has as they ended, or that continue.
     pub settled: Vec<InterruptedTransaction>,
+    /// The first offset of the gap whose markers are being written. Indexes and snapshots may not
+    /// know of them yet.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rewritten_gap: Option<i64>,
 }
 
 /// What a log's other files said about a gap before recovery rebuilt them without its batches.

@@ -5,8 +5,11 @@ use bytes::Bytes;
 use ottla_protocol::record_batch::{BatchError, BatchHeader};
 use ottla_protocol::records::{BatchBuilder, BatchOptions};
 
+use super::Log;
+use crate::error::StorageError;
 use crate::formats::checkpoints::OffsetRange;
 use crate::formats::leader_epochs::LeaderEpochs;
+use crate::segment::damage::Extent;
 
 /// With the leader epoch that the lost records were written in.
 pub(crate) fn placeholder(lost: OffsetRange, epochs: &LeaderEpochs) -> Result<Bytes, BatchError> {
@@ -37,4 +40,14 @@ pub(crate) fn is_placeholder(header: &BatchHeader) -> bool {
         && header.attributes == 0
         && header.max_timestamp < 0
         && !header.has_producer_id()
+}
+
+pub(crate) fn find_placeholder(
+    log: &Log,
+    range: OffsetRange,
+) -> Result<Option<Extent>, StorageError> {
+    let Some(segment) = log.segments().find(range.first) else { return Ok(None) };
+    let found = segment.find_batch(range.first).map_err(|error| segment.scan_failed(error))?;
+    let found = found.filter(|batch| is_placeholder(&batch.header)).map(|batch| batch.extent());
+    Ok(found.filter(|found| found.offsets == (range.first..range.next)))
 }

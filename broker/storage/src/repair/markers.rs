@@ -22,7 +22,7 @@ use crate::disk::device::Pace;
 use crate::error::StorageError;
 use crate::formats::checkpoints::OffsetRange;
 use crate::formats::leader_epochs::LeaderEpochs;
-use crate::formats::unresolved_losses::GapEvidence;
+use crate::formats::unresolved_losses::{GapEvidence, UnresolvedLosses};
 use crate::log::Log;
 use crate::log::placeholders::{epoch_of_lost, is_placeholder, placeholder};
 use crate::log::producers::marker::find_marker;
@@ -44,6 +44,10 @@ pub fn resolve_transactions(log: &Log, pace: Pace<'_>, now_ms: i64) -> Result<()
     }
     for ((first, next), transactions) in gaps {
         settle_gap(log, OffsetRange { first, next }, transactions, pace, now_ms)?;
+        // One at a time.
+        if log.damage().unresolved().get().rewritten_gap == Some(first) {
+            break;
+        }
     }
     Ok(())
 }
@@ -220,6 +224,8 @@ fn settle_gap(
             let source = |_: &WantedBatches| Ok(copy.clone());
             let mut repair = Repair::new(log, &source, pace, now_ms);
             let lost_next = gap.next.saturating_sub_unsigned(ended.len() as u64);
+            let rewriting = |losses: &mut UnresolvedLosses| losses.rewritten_gap = Some(gap.first);
+            log.damage().unresolved().change(&mut *log.writer()?, rewriting)?;
             log.damage().shorten_missing(&*log.writer()?, gap, lost_next)?;
             repair.rewrite(&segment, slice::from_ref(&part))?;
             if repair.repaired == 0 {
@@ -244,6 +250,7 @@ fn settle_gap(
     log.damage().unresolved().change(&mut writer, |losses| {
         losses.pending.retain(|known| !transactions.iter().any(|done| done.is_same(known)));
         losses.settled.append(&mut transactions);
+        losses.rewritten_gap.take_if(|first| *first == gap.first);
     })
 }
 

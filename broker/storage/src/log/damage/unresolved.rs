@@ -11,7 +11,9 @@ use crate::error::StorageError;
 use crate::formats::checkpoints::OffsetRange;
 use crate::formats::unresolved_losses::UnresolvedLosses;
 use crate::log::Log;
+use crate::log::placeholders::find_placeholder;
 use crate::log::writer::LogWriter;
+use crate::offsets::LogOffsets;
 
 #[derive(Debug)]
 pub(crate) struct Unresolved {
@@ -83,14 +85,37 @@ impl<'a> LogLosses<'a> {
         self.change(writer, |losses| losses.reopen_behind(self.log.log_end_offset()))
     }
 
-    /// For a log that begins to lead: new records will take the offsets behind its end.
-    pub fn forget_behind_end(&self) -> Result<(), StorageError> {
-        let end = self.log.log_end_offset();
-        let is_behind = |pending: &InterruptedTransaction| pending.gap.end > end;
-        if !self.state().losses.lock().pending.iter().any(is_behind) {
+    /// For a log that begins to lead: new records will take the offsets behind its end, and the
+    /// bucket may have replaced its start.
+    pub fn forget_outside(&self) -> Result<(), StorageError> {
+        let LogOffsets { start, end, .. } = self.log.offsets();
+        if !self.has_open_questions() {
             return Ok(());
         }
-        self.change(&mut *self.log.writer()?, |losses| losses.pending.retain(|it| !is_behind(it)))
+        self.change(&mut *self.log.writer()?, |losses| {
+            losses.pending.retain(|known| start < known.gap.start && known.gap.end <= end);
+            losses.unexamined.retain(|known| start < known.offsets.end);
+            losses.rewritten_gap.take_if(|first| !(start + 1..end).contains(first));
+            self.settle_supplied(losses);
+        })
+    }
+
+    /// Where a replica or the bucket has supplied the batches, they say how transactions ended.
+    fn settle_supplied(&self, losses: &mut UnresolvedLosses) {
+        let (end, rewritten) = (self.log.log_end_offset(), losses.rewritten_gap);
+        let is_supplied = |pending: &mut InterruptedTransaction| {
+            let gap = OffsetRange { first: pending.gap.start, next: pending.gap.end };
+            gap.next <= end
+                && rewritten != Some(gap.first)
+                && matches!(find_placeholder(self.log, gap), Ok(None))
+        };
+        losses.settled.extend(losses.pending.extract_if(.., is_supplied));
+    }
+
+    /// Whether the transaction needs no decision, because the log has the batches of its gap.
+    pub fn is_supplied(&self, transaction: &InterruptedTransaction) -> bool {
+        let losses = self.state().losses.lock();
+        losses.settled.iter().any(|known| known.is_same(transaction) && known.outcome.is_none())
     }
 
     /// The missing offsets, with those that markers have taken since. The lost markers may have
@@ -161,7 +186,10 @@ impl<'a> LogLosses<'a> {
 
     /// Takes the transactions that other replicas have found, and the outcomes that operators gave.
     pub fn learn(&self, transactions: &[InterruptedTransaction]) -> Result<(), StorageError> {
-        self.change(&mut *self.log.writer()?, |losses| self.add(losses, transactions))
+        self.change(&mut *self.log.writer()?, |losses| {
+            self.add(losses, transactions);
+            self.settle_supplied(losses);
+        })
     }
 
     fn add(&self, losses: &mut UnresolvedLosses, transactions: &[InterruptedTransaction]) {
