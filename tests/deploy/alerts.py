@@ -213,6 +213,8 @@ def files_of(cluster, node, pattern):
 def lost_marker(cluster):
     cluster.retry("topics", "create", "ledger", "-p", "1", "-r", "1")
     [node] = cluster.ottla("topics", "describe", "ledger")[0]["partitions"][0]["replicas"]
+    # The backup would supply the marker.
+    os.rename(cluster.bucket, f"{cluster.bucket}-away")
     for text in "first\n", "second\n":
         cluster.client("produce", "ledger", "--transactional-id", "clerk", text=text)
     cluster.client("consume", "ledger", "--from-beginning", "--max-records", "2")
@@ -227,6 +229,7 @@ def lost_marker(cluster):
     yield {"OttlaRecordsLost", "OttlaTransactionUndecided"}
     cluster.retry("transactions", "decide", "--partition", "ledger:0", "--start-offset", "0", "--outcome", "commit", "--yes")
     cluster.retry("topics", "delete", "ledger")
+    os.rename(f"{cluster.bucket}-away", cluster.bucket)
 
 
 def foreign_records(cluster):

@@ -41,10 +41,11 @@ fn add_own(losses: &mut PartitionLosses, partition: &Partition) {
     let start = partition.log().log_start_offset();
     let transactions = unresolved.transactions();
     transactions.iter().filter(|it| it.gap.start > start).for_each(|it| losses.add_transaction(it));
-    let (missing, lost_end) = (unresolved.lost_offsets(), unresolved.lost_end());
-    let has_nothing = missing.is_empty() && lost_end.is_none() && *losses == Default::default();
     // The offsets may turn out to be markers, which come back.
-    if has_nothing || unresolved.can_be_resolved() || !partition.is_leader() {
+    let missing = if unresolved.can_be_resolved() { Vec::new() } else { unresolved.lost_offsets() };
+    let lost_end = unresolved.lost_end();
+    let has_nothing = missing.is_empty() && lost_end.is_none() && *losses == Default::default();
+    if has_nothing || !partition.is_leader() {
         return;
     }
     let is_in_bucket = |next| next <= log.local_start_offset() && partition.log().has_remote_part();

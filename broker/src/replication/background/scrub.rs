@@ -139,11 +139,12 @@ impl Scrubber {
         verdicts
     }
 
-    /// `None` if the log has no other replicas.
+    /// `None` if the log is known to have no other replicas.
     fn counterparts(&self, log: &Log) -> Option<Vec<BrokerId>> {
         let image = self.image.load();
-        let state =
-            image.topic_by_id(log.topic_id()?)?.partition(log.topic_partition().partition)?;
+        let topic = log.topic_id().and_then(|id| image.topic_by_id(id));
+        let state = topic.and_then(|topic| topic.partition(log.topic_partition().partition));
+        let Some(state) = state else { return Some(Vec::new()) };
         (state.replicas.len() > 1).then(|| counterparts(state, self.peers.own_id()))
     }
 

@@ -28,6 +28,9 @@ pub(crate) struct UnresolvedLosses {
     /// know of them yet.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rewritten_gap: Option<i64>,
+    /// The transactions that were open at the lost end have their gap.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_reserved_markers: bool,
 }
 
 /// What a log's other files said about a gap before recovery rebuilt them without its batches.
@@ -68,6 +71,11 @@ impl UnresolvedLosses {
             let offsets = gap.first..gap.next;
             self.unexamined.push(GapEvidence { offsets, ..GapEvidence::default() });
         }
+    }
+
+    pub(crate) fn note_lost_end(&mut self, end: i64) {
+        self.lost_end = Some(self.lost_end.map_or(end, |known| known.min(end)));
+        self.has_reserved_markers = false;
     }
 
     /// The log has been cut at `end`, and may get the gaps behind that back without their markers.

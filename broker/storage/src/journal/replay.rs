@@ -48,6 +48,8 @@ pub(crate) struct Replayed {
     /// Entries are lost, and they may have belonged to any log. Call [`Journal::forget_damage`]
     /// once each log has recorded that.
     pub is_damaged: bool,
+    /// Logs whose last block was bad, and where it ends unless the journal has supplied it.
+    pub bad_ends: BTreeMap<TopicPartition, (PathBuf, u64)>,
 }
 
 impl Journal {
@@ -263,11 +265,19 @@ impl Replay<'_> {
         if written.is_err() && segment.file.as_ref().and_then(DataFile::first_failed_read).is_some()
         {
             let (file_system, topic_id) = (&self.journal.file_system, Some(place.topic_id));
-            salvage(file_system, &path, &|reason| {
-                Discard::new(self.trash, name, topic_id, reason)
-            })?;
-            segment.file = Some(file_system.open(&path).map_err(StorageError::io("open", &path))?);
+            let discard = |reason| Discard::new(self.trash, name, topic_id, reason);
+            let has_bad_end = salvage(file_system, &path, &discard)?;
+            let file = file_system.open(&path).map_err(StorageError::io("open", &path))?;
+            if has_bad_end {
+                let length = file.length().map_err(StorageError::io("read", &path))?;
+                self.outcome.bad_ends.insert(name.clone(), (path.clone(), length));
+            }
+            segment.file = Some(file);
             written = segment.write(place, batches);
+        }
+        let end = place.position + batches.len() as u64;
+        if self.outcome.bad_ends.get(name).is_some_and(|bad| bad.0 == path && bad.1 <= end) {
+            self.outcome.bad_ends.remove(name);
         }
         written.map_err(StorageError::io("replay the journal into", &path))
     }

@@ -160,7 +160,7 @@ fn load_logs(
     let checkpoints = dir.checkpoints().load()?;
     loaded.was_clean = dir.take_clean_shutdown()?;
     // Before any log is opened: flushed batches may be in the journal alone.
-    let Replayed { mut ends, failed, is_damaged: is_journal_damaged } =
+    let Replayed { mut ends, failed, is_damaged: is_journal_damaged, bad_ends } =
         dir.journal().replay(&checkpoints.recovery_points, dir.trash())?;
     let Folders { mut logs, futures, deleted } = list_folders(&config.file_system, loaded)?;
     let present: BTreeSet<&TopicPartition> =
@@ -207,7 +207,7 @@ fn load_logs(
             was_clean,
             is_same_boot,
             known_end,
-            may_lack_end: is_journal_damaged,
+            may_lack_end: is_journal_damaged || bad_ends.contains_key(topic_partition),
             start_marks,
             may_be_kafkas,
             syncing,

@@ -106,7 +106,7 @@ impl Evidence {
     }
 
     pub(super) fn note_lost_end(&mut self, end: i64) -> Result<(), StorageError> {
-        self.losses.lost_end = Some(self.losses.lost_end.map_or(end, |known| known.min(end)));
+        self.losses.note_lost_end(end);
         self.losses.write(&self.file_system, &self.folder)
     }
 

@@ -55,23 +55,23 @@ pub fn resolve_transactions(log: &Log, pace: Pace<'_>, now_ms: i64) -> Result<()
 /// For a log that may have lost its end, and has just begun a leader epoch: the markers of its open
 /// transactions may have been there, so it gets a gap with an offset for each.
 pub fn reserve_markers(log: &Log, now_ms: i64) -> Result<(), StorageError> {
-    if log.damage().unresolved().lost_end().is_none() {
+    let losses = log.damage().unresolved();
+    if losses.lost_end().is_none() || losses.get().has_reserved_markers {
         return Ok(());
     }
     let mut writer = log.writer()?;
     let (first, count) = (log.log_end_offset(), log.open_transactions());
-    let ends_log = |gap: &OffsetRange| gap.first < gap.next && gap.next == first;
-    if count == 0 || log.damage().missing_offsets().iter().any(ends_log) {
-        return Ok(());
-    }
     let gap = OffsetRange { first, next: first.saturating_add_unsigned(count as u64) };
-    log.damage().give_up(&mut writer, gap)?;
-    let mut append = || -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
-        let batches = follower_batches(placeholder(gap, &log.epochs().epochs())?)?;
-        writer.append_as_follower(&batches, &log.config(), now_ms)?;
-        Ok(log.segments().active().sync_data()?)
-    };
-    append().map_err(io::Error::other).map_err(StorageError::io("append to", log.folder()))
+    if count > 0 {
+        log.damage().give_up(&mut writer, gap)?;
+        let mut append = || -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+            let batches = follower_batches(placeholder(gap, &log.epochs().epochs())?)?;
+            writer.append_as_follower(&batches, &log.config(), now_ms)?;
+            Ok(log.segments().active().sync_data()?)
+        };
+        append().map_err(io::Error::other).map_err(StorageError::io("append to", log.folder()))?;
+    }
+    losses.change(&mut writer, |losses| losses.has_reserved_markers = true)
 }
 
 fn examine_gaps(log: &Log) -> Result<(), StorageError> {

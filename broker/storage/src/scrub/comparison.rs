@@ -77,16 +77,16 @@ impl Comparison {
         let judged = || runs.iter().map(|(extent, _)| extent).zip(verdicts);
         let (known, whole) = (log.damage().differences().all(), segment.extent());
         let committed = whole.offsets.start..whole.offsets.end.min(committed_end);
-        let differences = judged().filter_map(|(run, verdict)| {
+        let differences = judged().flat_map(|(Extent { offsets, .. }, verdict)| {
             let (broker, is_outvoted) = match *verdict {
-                Agreement::Equal => return None,
+                Agreement::Equal => return Vec::new(),
                 Agreement::Unknown => {
-                    return known.iter().find(|it| it.overlaps(&run.offsets)).cloned();
+                    return known.iter().filter(|it| it.overlaps(offsets)).cloned().collect();
                 }
                 Agreement::Differs(broker) => (Some(broker), false),
                 Agreement::Outvoted => (None, true),
             };
-            Some(Difference { offsets: run.offsets.clone(), broker, is_outvoted })
+            vec![Difference { offsets: offsets.clone(), broker, is_outvoted }]
         });
         log.damage().differences().replace(&writer, &committed, differences.collect())?;
         let outvoted = judged().filter(|(_, verdict)| **verdict == Agreement::Outvoted);

@@ -1,9 +1,10 @@
 //! Compares replicas that differ again when the result may be another: after a start, a repair, or
-//! a change of the replicas that are in sync.
+//! a change of the replicas that are in sync. Another replica may not have answered, so it also
+//! does so after pauses that double.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use ottla_storage::log::Log;
 use ottla_storage::log::damage::Difference;
@@ -28,28 +29,27 @@ pub(super) async fn run(scrubber: Arc<Scrubber>) {
             let state = image.topic(&name.topic).and_then(|topic| topic.partition(name.partition));
             let circumstances =
                 (state.map(|it| (it.state_version, it.replicas.clone())), differences);
-            if before.remove(&name).as_ref() == Some(&circumstances)
-                || compare(&scrubber, &log, &circumstances.1).await.is_some()
-            {
-                compared.insert(name, circumstances);
-            }
+            let last = before.remove(&name).filter(|(known, _, _)| *known == circumstances);
+            let since = match last {
+                Some((_, since, due)) if Instant::now() < due => {
+                    compared.insert(name, (circumstances, since, due));
+                    continue;
+                }
+                last => last.map_or_else(Instant::now, |(_, since, _)| since),
+            };
+            compare(&scrubber, &log, &circumstances.1).await;
+            compared.insert(name, (circumstances, since, Instant::now() + since.elapsed()));
         }
     }
 }
 
-/// `None` if it has to be repeated.
-async fn compare(scrubber: &Arc<Scrubber>, log: &Arc<Log>, all: &[Difference]) -> Option<()> {
+async fn compare(scrubber: &Arc<Scrubber>, log: &Arc<Log>, all: &[Difference]) {
     let mut offset = i64::MAX;
     for Difference { offsets, .. } in all.iter().rev() {
-        // Only committed batches are compared.
-        if log.high_watermark() < offsets.end.min(log.log_end_offset()) {
-            return None;
-        }
         offset = offset.min(offsets.end);
         while offset > offsets.start {
-            let scrubbed = scrubber.scrub(log, offset, drop).await.ok()?;
-            offset = scrubbed.map_or(i64::MIN, |scrubbed| scrubbed.checked.base_offset);
+            let Ok(Some(scrubbed)) = scrubber.scrub(log, offset, drop).await else { return };
+            offset = scrubbed.checked.base_offset;
         }
     }
-    Some(())
 }

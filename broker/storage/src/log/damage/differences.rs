@@ -1,5 +1,6 @@
 //! The records that another replica has otherwise, with valid checksums on both sides. Only a
-//! comparison finds them, so a file remembers them until another one shows that the replicas agree.
+//! comparison finds them, so a file remembers them until the replicas agree or compaction
+//! has changed them.
 
 use std::fmt;
 use std::ops::Range;

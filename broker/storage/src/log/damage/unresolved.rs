@@ -214,10 +214,12 @@ impl<'a> LogLosses<'a> {
     /// For a log that is an older copy of itself.
     pub fn note_lost_end(&self) -> Result<(), StorageError> {
         let end = self.log.log_end_offset();
-        self.change(&mut *self.log.writer()?, |losses| _ = losses.lost_end.get_or_insert(end))
+        self.change(&mut *self.log.writer()?, |losses| losses.note_lost_end(end))
     }
 
     pub fn forget_lost_end(&self) -> Result<(), StorageError> {
-        self.change(&mut *self.log.writer()?, |losses| losses.lost_end = None)
+        self.change(&mut *self.log.writer()?, |losses| {
+            (losses.lost_end, losses.has_reserved_markers) = (None, false);
+        })
     }
 }
