@@ -1,8 +1,7 @@
 #!/usr/bin/env -S sh -c 'exec "${0%/*}/../harness/python" "$0" "$@"'
 """The rate of a consumer that reads from the disk, with and without log.verify.cold.reads, in alternated rounds.
 
-The consumer neither checks nor decodes, so that the disk or the broker is the limit. Each setting has a broker of its own, since
-one that has verified a segment keeps doing so.
+The consumer neither checks nor decodes, so that the disk or the broker is the limit. Each setting has a broker of its own.
 """
 
 import argparse

@@ -180,6 +180,11 @@ async fn machines_are_adopted_one_by_one_and_given_back() {
     }
     site.start(&BROKERS).await;
     site.eventually("adopt verify").await;
+    let topics = site.eventually("topics list --json").await;
+    for topic in topics.lines().map(|line| serde_json::from_str::<Value>(line).unwrap()) {
+        site.eventually(&format!("topics scrub {}", topic["topic"].as_str().unwrap())).await;
+    }
+    site.eventually("cluster health").await;
     site.ottla("topics create later", "").await.unwrap();
     site.ottla("produce later", "written by Ottla\n").await.unwrap();
     assert!(site.adopt(&[1], "--back").await.unwrap_err().contains("is running"));

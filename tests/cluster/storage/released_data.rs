@@ -90,6 +90,8 @@ fn check(archive: &Path) {
         assert!(!missing.exists(), "{}", missing.display());
     }
 
+    opened.ottla(&["cluster", "health", "--wait", "--timeout", "60s"]);
+
     if has_schemas {
         let get = |path| opened.registry(Method::GET, path, "");
         assert_eq!(get("/subjects?deleted=true"), serde_json::json!(["sales-value"]));
