@@ -189,7 +189,7 @@ impl UnifiedLog {
         self.local().damage().has_losses()
     }
 
-    /// What a scrub has found another replica to have otherwise.
+    /// The first range in which a scrub has found that another replica differs.
     pub(crate) fn difference(&self) -> Option<Difference> {
         self.local().damage().differences().undecided()
     }

@@ -131,7 +131,7 @@ impl Scrubber {
             hashes.retain(|_| self.counterparts(log) == others);
             verdicts.push(verdict(run.hash, &hashes));
             if !hashes.is_empty() {
-                // The other replicas have this disk read as much for them.
+                // Leaves time for the reads that the other replicas' scrubs cause on this disk.
                 let step = JobStep { took: began.elapsed(), bytes: run.size_bytes };
                 tokio::time::sleep(self.pause_after(log.dir(), step)).await;
             }

@@ -14,8 +14,8 @@ pub fn counterparts(state: &PartitionImage, own_id: BrokerId) -> Vec<BrokerId> {
     in_sync.split_off(1)
 }
 
-/// A replica gives way only to at least two others that all agree. `others` may end at the first
-/// hash that equals `own`.
+/// A replica is outvoted only by at least two others that all agree. `others` may end at the
+/// first hash that equals `own`.
 pub fn verdict(own: u64, others: &[(BrokerId, u64)]) -> Agreement {
     match others {
         [] => Agreement::Unknown,

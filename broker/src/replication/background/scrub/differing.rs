@@ -1,6 +1,6 @@
 //! Compares replicas that differ again when the result may be another: after a start, a repair, or
-//! a change of the replicas that are in sync. Another replica may not have answered, so it also
-//! does so after pauses that double.
+//! a change of the replicas that are in sync. Another replica may not have answered, so the
+//! comparison is also retried with exponential backoff.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! What becomes of a read that fails because of its file and not because of the disk: the file has
 //! a bad block, is too short, or was removed or replaced. The error is an [`UnreadableFile`], and
-//! the segment that owns the file becomes suspect, whoever was reading.
+//! the segment that owns the file becomes suspect after any such read.
 
 use std::cell::Cell;
 use std::fs::File;

@@ -1,4 +1,4 @@
-//! The records that another replica has otherwise, with valid checksums on both sides. Only a
+//! The ranges in which another replica differs, with valid checksums on both sides. Only a
 //! comparison finds them, so a file remembers them until the replicas agree or compaction
 //! has changed them.
 
