@@ -41,6 +41,8 @@ use ottla_protocol::error_code::ErrorCode;
 use ottla_storage::trusted_clock::TrustedClock;
 use tracing::warn;
 
+use crate::transfers::Transfers;
+
 pub use error::AdminError;
 pub use topics::{CreatedTopic, TopicSpec};
 
@@ -54,6 +56,7 @@ pub struct ClusterAdmin {
     config: Arc<BrokerConfig>,
     dynamic: DynamicConfig,
     clock: Arc<TrustedClock>,
+    pub(crate) transfers: Transfers,
 }
 
 impl ClusterAdmin {
@@ -62,8 +65,9 @@ impl ClusterAdmin {
         image: ImageHandle,
         dynamic: DynamicConfig,
         clock: Arc<TrustedClock>,
+        transfers: Transfers,
     ) -> Self {
-        Self { client, image, config: dynamic.started_with().clone(), dynamic, clock }
+        Self { client, image, config: dynamic.started_with().clone(), dynamic, clock, transfers }
     }
 
     /// The wall time for what other brokers judge by their own clocks.

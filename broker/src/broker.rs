@@ -30,7 +30,7 @@ mod waiting;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, LocalBoxFuture};
@@ -339,8 +339,8 @@ impl RunningBroker {
     async fn stop_parts(&self) {
         self.parts.tiering.back_up_metadata().await;
         if self.parts.config.replication.controlled_shutdown_enable {
-            self.is_leaving.store(true, Ordering::Release);
-            self.parts.admin.controlled_shutdown(CONTROLLED_SHUTDOWN_TIMEOUT).await;
+            let admin = &self.parts.admin;
+            admin.controlled_shutdown(CONTROLLED_SHUTDOWN_TIMEOUT, &self.is_leaving).await;
         }
         if !self.serving.finish(STOP_TIMEOUT).await {
             warn!("connections did not close within {STOP_TIMEOUT:?}");

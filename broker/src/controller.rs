@@ -3,9 +3,9 @@
 //!
 //! Every broker campaigns for the ephemeral znode `/controller`. The winner increments
 //! `/controller_epoch` in the same multi and guards every election with the version of that node:
-//! once another controller is elected, all writes of the old one fail. There is no
-//! controller-to-broker RPC: an election writes the partition's state, and all brokers learn it
-//! from the change stream.
+//! once another controller is elected, all writes of the old one fail. No RPC carries
+//! metadata: an election writes the partition's state, and all brokers learn it from the change
+//! stream.
 //!
 //! If the tree itself is restored from an older copy, the brokers [`repair`] it.
 //!
@@ -18,6 +18,7 @@ pub mod election;
 pub mod fitness;
 pub mod internal_topics;
 pub mod leaders;
+pub(crate) mod planned;
 pub(crate) mod producer_ids;
 pub mod reassignment;
 pub mod recoveries;

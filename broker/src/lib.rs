@@ -36,3 +36,4 @@ mod share;
 mod telemetry;
 mod tiering;
 pub mod transactions;
+pub mod transfers;

@@ -46,6 +46,7 @@ pub enum Purpose {
     Schemas,
     SchemasCatchUp,
     ShareState,
+    Transfers,
     Verifier,
 }
 
@@ -67,6 +68,7 @@ impl Purpose {
             Self::Repairs => "repairs",
             Self::Schemas | Self::SchemasCatchUp => "schemas",
             Self::ShareState => "share-state",
+            Self::Transfers => "transfers",
             Self::Verifier => "verifier",
         }
     }

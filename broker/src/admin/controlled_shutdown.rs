@@ -1,12 +1,13 @@
-//! Controlled shutdown. A stopping broker marks its registration as shutting down and continues to
-//! serve until the controller has moved its leaders and removed it from all ISRs that can do
-//! without it, so that no `acks=all` write waits for it.
+//! Controlled shutdown. A stopping broker lets the next leaders catch up, marks its registration as
+//! shutting down, and continues to serve until the controller has moved its leaders and removed it
+//! from all ISRs that can do without it, so that no `acks=all` write waits for it.
 //!
 //! The broker applies the controller's own election rules to see whether there is anything to move:
 //! a single broker, or one whose partitions have no other replicas in sync, stops immediately.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use ottla_common::coordination::client::Client;
@@ -18,6 +19,7 @@ use tracing::{info, warn};
 
 use super::ClusterAdmin;
 use crate::controller::leaders::{Election, PartitionScan, rules_of};
+use crate::transfers::Transfer;
 
 /// How long a stopping broker waits without a connection if all coordinators refuse it. This
 /// outlasts an election among them.
@@ -29,16 +31,25 @@ const LAST_RECONNECT: Duration = Duration::from_secs(6);
 
 impl ClusterAdmin {
     /// Announces the shutdown and waits up to `timeout` for the controller to move leaders and ISR
-    /// places. Without the coordinators nothing can move, so it gives up earlier.
-    pub(crate) async fn controlled_shutdown(&self, timeout: Duration) {
+    /// places. Without the coordinators nothing can move, so it gives up earlier. `is_leaving` has
+    /// the registrar announce it too, if it registers again.
+    pub(crate) async fn controlled_shutdown(&self, timeout: Duration, is_leaving: &AtomicBool) {
         let broker_id = self.config.broker_id;
         let image = self.image.load();
-        let Some(registered) = image.brokers.get(&broker_id) else { return };
-        if !can_move_anything(&image, &self.config) {
-            return;
-        }
+        let elections = elections_on_leaving(&image, &self.config);
+        let Some(registered) = image.brokers.get(&broker_id).filter(|_| !elections.is_empty())
+        else {
+            return is_leaving.store(true, Ordering::Release);
+        };
         info!(%broker_id, "controlled shutdown: moving leaders to other brokers");
+        let transfer = |Election { topic, partition, state, .. }: &Election| {
+            Transfer::of(image.topic(topic)?, *partition, state.leader)
+                .filter(|transfer| transfer.from == broker_id)
+        };
         let moved = async {
+            let transfers = elections.iter().filter_map(transfer).collect();
+            let _pauses = self.transfers.pause_for_shutdown(transfers).await;
+            is_leaving.store(true, Ordering::Release);
             announce_shutdown(&self.client, broker_id, registered.broker_epoch).await?;
             let is_done = |image: &MetadataImage| !can_move_anything(image, &self.config);
             self.image.wait_until(timeout, is_done).await;
@@ -83,8 +94,13 @@ async fn until_coordinators_are_gone(client: &Client) {
 
 /// Whether the controller would write any new partition state if this broker shut down.
 fn can_move_anything(image: &MetadataImage, config: &BrokerConfig) -> bool {
+    !elections_on_leaving(image, config).is_empty()
+}
+
+/// The new states that would take a leadership or an ISR place from this broker.
+fn elections_on_leaving(image: &MetadataImage, config: &BrokerConfig) -> Vec<Election> {
     let broker_id = config.broker_id;
-    let Some(registered) = image.brokers.get(&broker_id) else { return false };
+    let Some(registered) = image.brokers.get(&broker_id) else { return Vec::new() };
     // A copy of the metadata as it will be once the shutdown is announced.
     let mut leaving = image.clone();
     let mut broker = (**registered).clone();
@@ -97,8 +113,9 @@ fn can_move_anything(image: &MetadataImage, config: &BrokerConfig) -> bool {
         rules: &|topic| rules_of(config, image, topic),
         controller_epoch: image.controller_epoch.value,
     };
-    let elections = scan.elections();
-    elections.iter().any(|election| takes_from(image, election, broker_id))
+    let mut elections = scan.elections();
+    elections.retain(|election| takes_from(image, election, broker_id));
+    elections
 }
 
 /// Whether a new state removes a broker as leader or from the ISR.

@@ -14,7 +14,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_common::cluster_tree::{PartitionAssignment, PartitionState};
-use ottla_common::coordination::protocol::Op;
 use ottla_common::types::BrokerId;
 use ottla_metadata::image::{MetadataImage, PartitionImage, TopicImage};
 use ottla_metadata::most_complete::compare_logs;
@@ -27,12 +26,14 @@ use crate::controller::election::{
 };
 use crate::controller::fitness::Presence;
 use crate::controller::leaders::rules_of;
+use crate::controller::planned::{PlannedChange, PlannedOutcome, PlannedWriter};
 use crate::controller::reassignment::{
     NoneInSync, assignment_op, cancelled, is_reassigning, reassigned_state, reassigned_to,
     state_op, target,
 };
 use crate::controller::recoveries::with_winners;
-use crate::controller::writes::{TreeChange, broker_epoch_check, topic_check, write};
+use crate::controller::writes::{TreeChange, broker_epoch_check, topic_check};
+use crate::transfers::Transfer;
 
 /// Attempts per request; each lost race costs one.
 const ATTEMPTS: usize = 10;
@@ -67,13 +68,13 @@ impl ClusterAdmin {
             let mut decided = Decided::default();
             for number in partitions.keys() {
                 match self.election(image, topic, *number, wanted) {
-                    Ok(ops) => decided.changes.push((vec![*number], ops)),
+                    Ok(change) => decided.changes.push(change),
                     Err(error) => decided.refused.push((*number, error)),
                 }
             }
             decided
         };
-        self.decide_and_write(asked, decide).await
+        self.decide_and_write(asked, ErrorCode::PreferredLeaderNotAvailable, decide).await
     }
 
     /// Starts or cancels reassignments. `may_resize` allows a change of the replication factor.
@@ -81,7 +82,7 @@ impl ClusterAdmin {
         let decide = |image: &MetadataImage, topic: &str, moves: &BTreeMap<i32, Move>| {
             self.reassignment(image, topic, moves, may_resize)
         };
-        self.decide_and_write(moves, decide).await
+        self.decide_and_write(moves, ErrorCode::RequestTimedOut, decide).await
     }
 
     fn election(
@@ -90,7 +91,7 @@ impl ClusterAdmin {
         name: &str,
         number: i32,
         wanted: ElectionType,
-    ) -> Result<Vec<Op>, AdminError> {
+    ) -> Result<PlannedChange, AdminError> {
         let refused = |code| AdminError::new(code, String::new());
         // Kafka words these differently for elections and for reassignments.
         let (topic, partition) = find(image, name, number).map_err(|error| {
@@ -134,7 +135,9 @@ impl ClusterAdmin {
         let mut ops = vec![topic_check(topic)];
         ops.extend(broker_epoch_check(image, state.leader));
         ops.push(state_op(topic, number, &state));
-        Ok(ops)
+        let change = TreeChange { topic: topic.name.clone(), partitions: vec![number], ops };
+        let transfers = Vec::from_iter(Transfer::of(topic, number, state.leader));
+        Ok(PlannedChange { change, transfers })
     }
 
     /// Combines the accepted reassignments of a topic and the resulting partition states into one
@@ -163,7 +166,11 @@ impl ClusterAdmin {
         checks.push(topic_check(topic));
         checks.push(assignment_op(topic, &placed));
         checks.extend(states.iter().map(|(number, state)| state_op(topic, *number, state)));
-        decided.changes.push((placed.iter().map(|(number, _)| *number).collect(), checks));
+        let partitions = placed.iter().map(|(number, _)| *number).collect();
+        let change = TreeChange { topic: topic.name.clone(), partitions, ops: checks };
+        let transfers =
+            states.iter().filter_map(|(number, state)| Transfer::of(topic, *number, state.leader));
+        decided.changes.push(PlannedChange { change, transfers: transfers.collect() });
         decided
     }
 
@@ -214,9 +221,11 @@ impl ClusterAdmin {
     }
 
     /// Decides and writes topic by topic; repeats on a newer image for partitions that lost a race.
+    /// `lagging_code` is the error for a change whose new leader is too far behind.
     async fn decide_and_write<T: Clone>(
         &self,
         mut asked: PerPartition<T>,
+        lagging_code: ErrorCode,
         decide: impl Fn(&MetadataImage, &str, &BTreeMap<i32, T>) -> Decided,
     ) -> Outcomes {
         self.catch_up_with(&asked).await;
@@ -230,22 +239,24 @@ impl ClusterAdmin {
                 let decided = decide(&image, topic, partitions);
                 let outcome = outcomes.entry(topic.clone()).or_default();
                 outcome.extend(decided.refused.into_iter().map(|(p, error)| (p, Err(error))));
-                changes.extend(decided.changes.into_iter().map(|(partitions, ops)| TreeChange {
-                    topic: topic.clone(),
-                    partitions,
-                    ops,
-                }));
+                changes.extend(decided.changes);
             }
-            let written: Vec<(Arc<str>, Vec<i32>)> =
-                changes.iter().map(|c| (c.topic.clone(), c.partitions.clone())).collect();
-            let lost = match self.write_as_registered(&image, changes).await {
-                Ok(lost) => lost,
-                Err(error) => {
-                    fill(&mut outcomes, written, &Err(error));
-                    return outcomes;
-                }
-            };
-            fill(&mut outcomes, written, &Ok(()));
+            let names = |change: &TreeChange| (change.topic.clone(), change.partitions.clone());
+            let tried: Vec<_> = changes.iter().map(|planned| names(&planned.change)).collect();
+            let PlannedOutcome { written, postponed } =
+                match self.write_as_registered(&image, changes).await {
+                    Ok(outcome) => outcome,
+                    Err(error) => {
+                        fill(&mut outcomes, tried, &Err(error));
+                        return outcomes;
+                    }
+                };
+            fill(&mut outcomes, tried, &Ok(()));
+            let text = "The next leader has yet to copy records that were written with acks=1. \
+                        Try again.";
+            let error = AdminError::new(lagging_code, text);
+            fill(&mut outcomes, postponed.iter().map(names), &Err(error));
+            let lost = written.lost;
             if lost.is_empty() {
                 return outcomes;
             }
@@ -265,15 +276,14 @@ impl ClusterAdmin {
         outcomes
     }
 
-    /// Writes the changes if this broker is still registered at the same epoch. Returns those that
-    /// lost a race.
+    /// Writes the changes if this broker is still registered at the same epoch.
     async fn write_as_registered(
         &self,
         image: &MetadataImage,
-        changes: Vec<TreeChange>,
-    ) -> Result<Vec<TreeChange>, AdminError> {
+        changes: Vec<PlannedChange>,
+    ) -> Result<PlannedOutcome, AdminError> {
         if changes.is_empty() {
-            return Ok(Vec::new());
+            return Ok(PlannedOutcome::default());
         }
         let own =
             broker_epoch_check(image, Some(self.config.broker_id)).pop().ok_or_else(|| {
@@ -281,18 +291,20 @@ impl ClusterAdmin {
                 AdminError::new(ErrorCode::RequestTimedOut, text)
             })?;
         let count = changes.len();
-        let written = write(&self.client, &own, changes).await?;
-        info!(changes = count - written.lost.len(), "changed partitions on request");
-        self.shown_at(written.zxid).await;
-        Ok(written.lost)
+        let Self { client, transfers, .. } = self;
+        let writer = PlannedWriter { client, transfers, guard: &own, zxid: image.zxid };
+        let outcome = writer.write(changes).await?;
+        let changes = count - outcome.written.lost.len() - outcome.postponed.len();
+        info!(changes, "changed partitions on request");
+        self.shown_at(outcome.written.zxid).await;
+        Ok(outcome)
     }
 }
 
 /// The decision on one topic's partitions.
 #[derive(Default)]
 struct Decided {
-    /// The partitions of each change, and its operations.
-    changes: Vec<(Vec<i32>, Vec<Op>)>,
+    changes: Vec<PlannedChange>,
     refused: Vec<(i32, AdminError)>,
 }
 

@@ -228,6 +228,7 @@ pub(crate) fn take_up_duties(
         newest: newest.clone(),
         config: parts.config.clone(),
         metrics: parts.metrics.clone(),
+        transfers: parts.admin.transfers.clone(),
     };
     background.spawn(campaign.run(background.clone()));
     background.spawn(parts.mover.clone().run(background.clone()));

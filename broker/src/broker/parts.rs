@@ -47,6 +47,7 @@ use crate::share::{Shares, SharesParts};
 use crate::tiering::Tiering;
 use crate::transactions::marker_sender::MarkerSender;
 use crate::transactions::verification::Verifier;
+use crate::transfers::Transfers;
 use crate::{groups, sampling, transactions};
 
 /// What the earlier phases have made.
@@ -108,7 +109,9 @@ pub(crate) async fn build(
     let verifying = peers.for_purpose(Purpose::Verifier);
     let verifier = Verifier::new(image.clone(), transactions.clone(), verifying, settings);
     let clock = replicas.logs().clock().clone();
-    let admin = Arc::new(ClusterAdmin::new(client.clone(), image.clone(), dynamic.clone(), clock));
+    let transfers = Transfers::new(peers.for_purpose(Purpose::Transfers), &replicas, &image);
+    let admin = ClusterAdmin::new(client.clone(), image.clone(), dynamic.clone(), clock, transfers);
+    let admin = Arc::new(admin);
     let share = SharesParts {
         dynamic: dynamic.clone(),
         image: image.clone(),

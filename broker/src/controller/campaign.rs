@@ -8,35 +8,42 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use ottla_common::clock::wall_time_ms;
 use ottla_common::cluster_tree::{ControllerEpoch, ControllerRegistration, PartitionState};
 use ottla_common::coordination::client::{Client, CoordinationClientError};
 use ottla_common::coordination::protocol::{Acl, CreateMode, Op, OpResult};
 use ottla_common::shutdown::Shutdown;
 use ottla_common::types::{BrokerId, Zxid};
+use ottla_common::{panics, tasks};
 use ottla_metadata::config::BrokerConfig;
 use ottla_metadata::image::MetadataImage;
 use ottla_metadata::watcher::{ImageHandle, Newest};
 use tokio::time::{Instant, MissedTickBehavior};
+use tokio_util::task::AbortOnDropHandle;
 use tracing::{debug, info, warn};
 
 use super::election::ElectionKind;
 use super::internal_topics::{InternalTopic, missing_replicas};
-use super::leaders::{Election, PartitionName, PartitionScan, rules_of};
+use super::leaders::{Completions, Election, PartitionName, PartitionScan, rules_of};
+use super::planned::{PlannedChange, PlannedOutcome, PlannedWriter};
 use super::recoveries::Recoveries;
 use super::returning_brokers::ReturningBrokers;
 use super::writes::{TreeChange, broker_epoch_check, topic_check, write};
 use crate::metrics::Metrics;
+use crate::transfers::{Transfer, Transfers};
 
 /// How long to wait before retrying a failed step if no new image arrives.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Campaign {
     pub client: Client,
     pub newest: ImageHandle<Newest>,
     pub config: Arc<BrokerConfig>,
     pub metrics: Arc<Metrics>,
+    pub transfers: Transfers,
 }
 
 /// The guard of an elected controller's writes.
@@ -81,6 +88,36 @@ struct ControllerState {
     /// Partitions whose preferred leaders have handed over to fitter replicas. They return as
     /// soon as they can, without waiting for the next balance.
     displaced: BTreeSet<PartitionName>,
+    /// Planned elections wait for leaders, and so run beside the loop. Each task returns its
+    /// partitions.
+    transfers: FuturesUnordered<AbortOnDropHandle<Vec<PartitionName>>>,
+    /// The partitions of those tasks.
+    in_transfer: BTreeSet<PartitionName>,
+}
+
+impl ControllerState {
+    fn new(term: ControllerTerm, expired_sessions: u64, session_timeout: Duration) -> Self {
+        Self {
+            term,
+            expired_sessions,
+            previous: None,
+            retry: BTreeSet::new(),
+            recoveries: Recoveries::new(session_timeout),
+            displaced: BTreeSet::new(),
+            transfers: FuturesUnordered::new(),
+            in_transfer: BTreeSet::new(),
+        }
+    }
+}
+
+/// Waits until some planned elections are written or given up, and has them decided again.
+async fn until_transfers_end(controller: &mut Option<ControllerState>) {
+    let Some(held) = controller else { return std::future::pending().await };
+    let Some(ended) = held.transfers.next().await else { return std::future::pending().await };
+    for name in panics::propagate(ended).unwrap_or_default() {
+        held.in_transfer.remove(&name);
+        held.retry.insert(name);
+    }
 }
 
 impl Campaign {
@@ -110,6 +147,7 @@ impl Campaign {
             tokio::select! {
                 _ = balances.tick(), if is_balancing => is_balance_due = true,
                 () = shutdown.stopped() => return,
+                () = until_transfers_end(&mut controller) => {}
                 more = changed.changed() => if more.is_err() { return },
                 () = tokio::time::sleep(RETRY_PAUSE), if !is_settled => {}
             }
@@ -139,14 +177,8 @@ impl Campaign {
         }
         if controller.is_none() {
             let term = self.campaign(&image).await;
-            let begin = |term| {
-                let (previous, retry) = (None, BTreeSet::new());
-                let timeout_ms = self.config.coordinator.session_timeout_ms;
-                let recoveries = Recoveries::new(Duration::from_millis(u64::from(timeout_ms)));
-                let displaced = BTreeSet::new();
-                ControllerState { term, expired_sessions, previous, retry, recoveries, displaced }
-            };
-            *controller = term.map(begin);
+            let timeout = Duration::from_millis(self.config.coordinator.session_timeout_ms.into());
+            *controller = term.map(|term| ControllerState::new(term, expired_sessions, timeout));
         }
         let Some(held) = controller else { return false };
         match self.act(image, held, is_balance_due).await {
@@ -172,6 +204,9 @@ impl Campaign {
         is_balance_due: bool,
     ) -> Result<(), CoordinationClientError> {
         let (elections, completions) = self.decide(&image, controller, is_balance_due);
+        let (planned, elections): (Vec<_>, Vec<_>) =
+            elections.into_iter().partition(|election| election.kind.is_planned());
+        self.begin_transfers(&image, controller, planned);
         let changes = elections
             .iter()
             .map(|election| election_change(&image, election))
@@ -192,9 +227,62 @@ impl Campaign {
         Ok(())
     }
 
+    fn begin_transfers(
+        &self,
+        image: &Arc<MetadataImage>,
+        controller: &mut ControllerState,
+        mut planned: Vec<Election>,
+    ) {
+        planned.retain(|election| controller.in_transfer.insert(election.name()));
+        if planned.is_empty() {
+            return;
+        }
+        let (campaign, image, term) = (self.clone(), image.clone(), controller.term);
+        controller.transfers.push(AbortOnDropHandle::new(tasks::spawn(async move {
+            if !campaign.transfer(&image, term, &planned).await {
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+            planned.iter().map(Election::name).collect()
+        })));
+    }
+
+    /// Returns whether all were written.
+    async fn transfer(
+        &self,
+        image: &MetadataImage,
+        term: ControllerTerm,
+        planned: &[Election],
+    ) -> bool {
+        let change = |election: &Election| {
+            let transfer = (image.topic(&election.topic))
+                .and_then(|topic| Transfer::of(topic, election.partition, election.state.leader));
+            let change = election_change(image, election);
+            PlannedChange { change, transfers: Vec::from_iter(transfer) }
+        };
+        let Self { client, transfers, .. } = self;
+        let writer = PlannedWriter { client, transfers, guard: &term.guard(), zxid: image.zxid };
+        let PlannedOutcome { written, postponed } =
+            match writer.write(planned.iter().map(change).collect()).await {
+                Ok(outcome) => outcome,
+                Err(error) => {
+                    warn!(%error, "cannot transfer leaderships");
+                    return false;
+                }
+            };
+        if let Some(TreeChange { topic, partitions, .. }) = postponed.first() {
+            let count = postponed.len();
+            info!(%topic, ?partitions, count, "leaders stay until their successors have caught up");
+        }
+        let left: BTreeSet<_> =
+            written.lost.into_iter().chain(postponed).flat_map(partitions_of).collect();
+        self.report(planned, &left);
+        self.newest.reached(written.zxid, RETRY_PAUSE).await;
+        left.is_empty()
+    }
+
     /// Logs and counts the elections that were written.
     fn report(&self, elections: &[Election], lost: &BTreeSet<PartitionName>) {
-        let is_made = |e: &&Election| !lost.contains(&(e.topic.clone(), e.partition));
+        let is_made = |e: &&Election| !lost.contains(&e.name());
         for election in elections.iter().filter(is_made) {
             log_election(election);
             if election.state.leader.is_some() && election.kind != ElectionKind::Isr {
@@ -222,6 +310,8 @@ impl Campaign {
             controller_epoch: controller.term.controller_epoch,
         };
         let mut elections = scan.elections();
+        let Completions { changes: mut completions, transfers } = scan.completions(&elections);
+        elections.extend(transfers);
         if self.config.replication.auto_leader_rebalance_enable {
             let returning = returning_leaders(&scan, &elections, &mut controller.displaced);
             let mut back = if is_balance_due { scan.preferred() } else { returning };
@@ -233,7 +323,6 @@ impl Campaign {
             }
             elections.extend(back);
         }
-        let mut completions = scan.completions(&elections);
         let elections = controller.recoveries.review(image, elections, scan.rules, Instant::now());
         for topic in InternalTopic::ALL {
             let wanted = usize::try_from(topic.replication_factor(&self.config)).unwrap_or(1);
@@ -335,7 +424,7 @@ fn returning_leaders(
         matches!(election.kind, ElectionKind::Handover(_))
             && is_led_by_preferred(&election.topic, election.partition) == Some(true)
     });
-    displaced.extend(handovers.map(|election| (election.topic.clone(), election.partition)));
+    displaced.extend(handovers.map(Election::name));
     let back =
         |(topic, number): &PartitionName| scan.preferred_of(scan.image.topic(topic)?, *number);
     displaced.iter().filter_map(back).collect()

@@ -72,6 +72,15 @@ pub enum ElectionKind {
     Nobody,
     /// The preferred leader is elected again.
     Preferred,
+    /// The leader hands over, so that a reassignment can remove its replica.
+    Reassigned,
+}
+
+impl ElectionKind {
+    /// Whether nothing has failed, so that the election can wait for the new leader to catch up.
+    pub(super) fn is_planned(self) -> bool {
+        matches!(self, Self::Preferred | Self::Reassigned)
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -136,6 +145,17 @@ impl<'a, P: Fn(BrokerId) -> Option<Presence>> PartitionElection<'a, P> {
             isr,
             self.partition.elr.clone(),
         ))
+    }
+
+    /// The state in which one of the replicas that a reassignment keeps takes over. `None` if none
+    /// can, or if it would hand back at once.
+    pub(super) fn pass_to(&self, kept: &[BrokerId]) -> Option<ElectionDecision> {
+        let PartitionImage { leader, isr, elr, .. } = self.partition;
+        let leader = leader.filter(|leader| !kept.contains(leader))?;
+        let next = self
+            .first_replica(|b| kept.contains(&b) && isr.contains(&b) && self.stays_in_sync(b))
+            .filter(|next| self.fitness(*next).yields_to(self.fitness(leader)).is_none())?;
+        Some(self.decision(ElectionKind::Reassigned, Some(next), isr.clone(), elr.clone()))
     }
 
     fn keep_or_hand_over(

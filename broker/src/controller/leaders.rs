@@ -35,6 +35,19 @@ pub struct Election {
     pub kind: ElectionKind,
 }
 
+impl Election {
+    pub(super) fn name(&self) -> PartitionName {
+        (self.topic.clone(), self.partition)
+    }
+}
+
+pub(super) struct Completions {
+    /// One for each topic.
+    pub changes: Vec<TreeChange>,
+    /// For the reassignments that remove a leader. They are completed once it has handed over.
+    pub transfers: Vec<Election>,
+}
+
 pub struct PartitionScan<'a> {
     pub image: &'a MetadataImage,
     /// The last image that the controller processed; `None` if it was just elected.
@@ -80,15 +93,17 @@ impl PartitionScan<'_> {
         Some(PartitionElection::new(partition, self.controller_epoch, presence).is_settled())
     }
 
-    /// One change per topic that completes its finished reassignments. Skips topics in `elections`,
-    /// whose state is about to change; they are checked again afterwards.
-    pub fn completions(&self, elections: &[Election]) -> Vec<TreeChange> {
+    /// What ends the finished reassignments. Skips topics in `elections`, whose state is about to
+    /// change; they are checked again afterwards.
+    pub(super) fn completions(&self, elections: &[Election]) -> Completions {
         let waiting: BTreeSet<&str> = elections.iter().map(|each| &*each.topic).collect();
         let topics = self.topics().into_iter().filter(|topic| !waiting.contains(&*topic.name));
-        topics.filter_map(|topic| self.completion(topic)).collect()
+        let mut transfers = Vec::new();
+        let changes = topics.filter_map(|topic| self.completion(topic, &mut transfers)).collect();
+        Completions { changes, transfers }
     }
 
-    fn completion(&self, topic: &TopicImage) -> Option<TreeChange> {
+    fn completion(&self, topic: &TopicImage, transfers: &mut Vec<Election>) -> Option<TreeChange> {
         let mut placed = Vec::new();
         let mut states = Vec::new();
         let mut leaders = BTreeSet::new();
@@ -113,6 +128,17 @@ impl PartitionScan<'_> {
             if removes_older_leader
                 && !assignment.replicas.iter().all(|id| partition.isr.contains(id))
             {
+                continue;
+            }
+            // The election that is about to compare the logs needs them all.
+            let is_added_live = partition.adding.iter().any(|id| self.image.is_electable(*id));
+            if partition.leader.is_none() && is_added_live {
+                continue;
+            }
+            let presence = self.presence(topic.id, number);
+            let election = PartitionElection::new(partition, self.controller_epoch, presence);
+            if let Some(decision) = election.pass_to(&assignment.replicas) {
+                transfers.push(election_of(topic, number, decision));
                 continue;
             }
             let eligible_below = (self.rules)(&topic.name).eligible_below();

@@ -24,7 +24,7 @@ const LOST_RACES_MAX: usize = 4;
 
 /// An atomic change.
 #[derive(Clone, Debug)]
-pub struct TreeChange {
+pub(crate) struct TreeChange {
     /// The topic that it belongs to; empty for none.
     pub topic: Arc<str>,
     pub partitions: Vec<i32>,
@@ -59,7 +59,7 @@ pub(crate) struct WriteOutcome {
 }
 
 impl WriteOutcome {
-    fn add(&mut self, other: Self) {
+    pub(super) fn add(&mut self, other: Self) {
         self.zxid = self.zxid.max(other.zxid);
         self.lost.extend(other.lost);
     }

@@ -20,6 +20,7 @@ mod relief;
 mod roles;
 mod scrub;
 mod traffic;
+mod transfer;
 mod trash;
 
 use ottla_protocol::ApiKey;
@@ -47,6 +48,7 @@ pub(super) fn describe_cluster(context: Context, request: DescribeClusterRequest
         Some(OwnRequest::Lag) => lag::handle(context, &request),
         Some(OwnRequest::Holds) => holds::handle(context, &request),
         Some(OwnRequest::Relief) => relief::handle(context, &request),
+        Some(OwnRequest::Transfer) => transfer::handle(context, &request),
         Some(OwnRequest::History) => history::handle(context, request),
         Some(OwnRequest::Traffic) => traffic::handle(&context, &request),
         Some(OwnRequest::Bucket) => bucket::handle(&context, &request),

@@ -6,6 +6,7 @@
 //!   it, on disk unless `acks.all.durability=page-cache`.
 //! - If the leader is replaced while a reply waits, the client receives the error and the new
 //!   leader immediately.
+//! - With `acks=1`, a request waits while a leader hands over on purpose (`transfers`).
 //! - With `acks=0`, an error closes the connection, since there is no response to report it.
 //! - Accepts exactly one batch of format v2 for each partition; zstd only from version 7.
 //! - Refuses writes to internal topics; only the broker writes them.
@@ -57,8 +58,9 @@ use super::shared::context::Context;
 use super::shared::topics::{AskedTopic, node_endpoints};
 use crate::mirror::forwarding::Answers;
 use crate::network::{Close, Reply};
+use crate::replication::partition::pause::WritePause;
 use crate::replication::partition::{
-    ACKS_ALL, AppendRefused, AppendRequest, Appended, Partition, Route, Verification,
+    ACKS_LEADER, AppendRefused, AppendRequest, Appended, Partition, Route, Verification,
 };
 
 pub(crate) use self::reuse::TakenBack;
@@ -109,7 +111,10 @@ struct Uncommitted {
 pub(crate) fn handle(mut context: Context, mut request: ProduceRequest) -> Served {
     let (mut batches, response) = admit(&context, &mut request);
     let unchecked = schema_checks::pending(&context, &batches);
+    let acks = request.acks;
+    let is_paused = move |batch: &Batch| acks == ACKS_LEADER && WritePause::is_on(&batch.partition);
     let is_decided = unchecked.is_empty()
+        && !batches.iter().any(is_paused)
         && !forwarding::concerns(&context.image, &batches)
         && first_writes::guard(&context, &mut batches).is_empty();
     if is_decided {
@@ -117,6 +122,13 @@ pub(crate) fn handle(mut context: Context, mut request: ProduceRequest) -> Serve
     }
     Served::Later(Box::pin(async move {
         schema_checks::check(&context, unchecked, &mut batches).await;
+        for batch in &batches {
+            if is_paused(batch) {
+                WritePause::wait_out(&batch.partition).await;
+                // For the new leader's name.
+                context.image = context.parts.image.load();
+            }
+        }
         let permit = forwarding::route(&mut context, &request, &mut batches).await;
         first_writes::verify(&context, &request, &mut batches).await;
         let forwarded = forwarding::send(&context, &batches, permit).await;
@@ -248,7 +260,7 @@ fn act(
                 entry.base_offset = appended.base_offset;
                 entry.log_append_time_ms = appended.log_append_time_ms;
                 entry.log_start_offset = appended.log_start_offset;
-                if acks == ACKS_ALL {
+                if appended.awaits_commit {
                     let Appended { last_offset, leader_epoch, .. } = appended;
                     let end_offset = last_offset + 1;
                     uncommitted.push(Uncommitted { place, partition, end_offset, leader_epoch });

@@ -68,6 +68,9 @@ pub struct Appended {
     pub log_append_time_ms: i64,
     pub log_start_offset: i64,
     pub leader_epoch: i32,
+    /// Whether it may be acknowledged only once it is committed: with `acks=all`, and during a
+    /// leadership transfer with `acks=1`.
+    pub awaits_commit: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -25,6 +25,7 @@ pub(crate) mod following;
 mod handover;
 pub(crate) mod leading;
 pub(crate) mod mirroring;
+pub(crate) mod pause;
 mod preparation;
 mod reader;
 mod reading;
@@ -71,6 +72,9 @@ pub use transitions::MoveStep;
 
 /// The `acks` value of a produce that waits for all in-sync replicas.
 pub(crate) const ACKS_ALL: i16 = -1;
+
+/// That of one which the leader acknowledges by itself.
+pub(crate) const ACKS_LEADER: i16 = 1;
 
 /// Whether the session in which this broker registered with the given broker epoch is certainly
 /// alive. If so, no other leader can have been elected without this broker's knowledge.

@@ -641,16 +641,6 @@ impl Log {
         self.offsets.note_expired(offset);
     }
 
-    /// Whether this compacted log has not been written for longer than `delete.retention.ms`, so
-    /// that replicas which do not wait for it may have removed tombstones that it lacks.
-    pub fn may_lack_tombstones(&self, now_ms: i64) -> bool {
-        let (config, segments) = (self.config(), self.segments.load_full());
-        let last = segments.iter().rfind(|segment| config.cleanup_compact && segment.size() > 0);
-        let written_ms =
-            last.and_then(|last| self.folder.file_system().modified_ms(last.file().path()).ok());
-        written_ms.is_some_and(|ms| now_ms.saturating_sub(ms) > config.delete_retention_ms)
-    }
-
     /// Removes the files of deleted segments that no reader should need any more.
     pub(crate) fn remove_deleted_files(&self, now_ms: i64) {
         let delay_ms = self.config().file_delete_delay_ms;

@@ -50,6 +50,8 @@ pub struct HistoryReport {
     pub damage: Vec<DamageReport>,
     /// Some of the other reasons why acknowledged records cannot be read.
     pub faults: Vec<Fault>,
+    /// Some of the followers of its leaders that are in sync, but far behind.
+    pub backlogs: Vec<BacklogReport>,
     /// Why the broker cannot read the records that its replicas have only in the bucket.
     pub unreadable_bucket: Option<String>,
     /// Unless most clocks agree with the broker's: how far it is ahead of the others.
@@ -66,6 +68,16 @@ pub struct HistoryReport {
     /// The members that are silent or stalled; `None` if that was not asked, or none answers.
     pub coordinators: Option<Vec<CoordinatorReport>>,
     pub losses: Option<LossReport>,
+}
+
+/// A follower that lacks records which were acknowledged with `acks=1`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BacklogReport {
+    pub topic: String,
+    pub partition: i32,
+    pub broker: i32,
+    pub lag_ms: u64,
 }
 
 /// Brokers that see the same fault use the same words.

@@ -9,9 +9,11 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use ottla_common::kafka_client::ClientError;
+use ottla_common::quantities::duration_text;
 use ottla_common::types::{BrokerId, TopicPartition};
 use ottla_diagnostics::report::{
-    CoordinatorReport, DirReport, Fault, FaultKind, HistoryQuery, HistoryReport, clock_difference,
+    BacklogReport, CoordinatorReport, DirReport, Fault, FaultKind, HistoryQuery, HistoryReport,
+    clock_difference,
 };
 use ottla_diagnostics::scrub::DamageReport;
 use ottla_diagnostics::wire;
@@ -52,6 +54,7 @@ pub enum HealthProblem {
     Fault(Fault),
     Offline(TopicPartition),
     UnderReplicated { partition: TopicPartition, missing: Vec<BrokerId> },
+    Backlog(BacklogReport),
     CoordinatorDown { id: u64, address: String },
     CoordinatorStalled { id: u64, address: String },
     CoordinatorsUnknown,
@@ -88,6 +91,7 @@ impl HealthProblem {
             },
             Self::Offline(_) => "offline",
             Self::UnderReplicated { .. } => "under_replicated",
+            Self::Backlog(_) => "backlog",
             Self::CoordinatorDown { .. } => "coordinator_down",
             Self::CoordinatorStalled { .. } => "coordinator_stalled",
             Self::CoordinatorsUnknown => "coordinators_unknown",
@@ -148,6 +152,12 @@ impl fmt::Display for HealthProblem {
                 let missing: Vec<String> = missing.iter().map(ToString::to_string).collect();
                 write!(f, "{partition} is not in sync on broker {}", missing.join(", "))
             }
+            Self::Backlog(BacklogReport { topic, partition, broker, lag_ms }) => write!(
+                f,
+                "{topic}-{partition} is {} behind on broker {broker}, which lacks records that \
+                 were written with acks=1",
+                duration_text(*lag_ms)
+            ),
             Self::CoordinatorDown { id, address } => {
                 write!(f, "coordinator {id} at {address} is down or out of reach")
             }
@@ -213,6 +223,7 @@ impl View {
             problems.push(HealthProblem::WrongClock { broker, ahead_ms });
         }
         problems.extend(history.lacks_oauth_keys.then_some(HealthProblem::NoOauthKeys(broker)));
+        problems.extend(history.backlogs.iter().cloned().map(HealthProblem::Backlog));
         problems
     }
 }

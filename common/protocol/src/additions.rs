@@ -34,6 +34,7 @@ pub const RELIEF_TAG: u32 = 10_012;
 pub const EPOCHS_TAG: u32 = 10_013;
 pub const HASH_TAG: u32 = 10_014;
 pub const LOSSES_TAG: u32 = 10_015;
+pub const TRANSFER_TAG: u32 = 10_016;
 pub const HISTORY_TAG: u32 = 10_020;
 pub const ROLES_TAG: u32 = 10_048;
 pub const REGISTRY_LOG_TAG: u32 = 10_081;
@@ -129,6 +130,8 @@ pub enum OwnRequest {
     Holds,
     /// `ReliefRequest` and `Refused`: a follower with a short disk asks its leader to delete early.
     Relief,
+    /// `TransferRequest` and `TransferReply`: a leader pauses before it is replaced on purpose.
+    Transfer,
     /// `HistoryQuery` and `HistoryReport`. The report has only what the client may describe.
     History,
     /// Empty, and `TrafficReport`. Needs Describe on the cluster.
@@ -154,7 +157,7 @@ enum Sender {
 
 /// The request, its carrier, its tag and its sender. If a carrier has several of these tags, the
 /// first row counts.
-const OWN_REQUESTS: [(OwnRequest, ApiKey, u32, Sender); 20] = [
+const OWN_REQUESTS: [(OwnRequest, ApiKey, u32, Sender); 21] = [
     (OwnRequest::Mirror, ApiKey::DescribeCluster, MIRROR_TAG, Sender::Anyone),
     (OwnRequest::MirrorPeer, ApiKey::DescribeCluster, MIRROR_PEER_TAG, Sender::Broker),
     (OwnRequest::RegistryLog, ApiKey::DescribeCluster, REGISTRY_LOG_TAG, Sender::Broker),
@@ -169,6 +172,7 @@ const OWN_REQUESTS: [(OwnRequest, ApiKey, u32, Sender); 20] = [
     (OwnRequest::Lag, ApiKey::DescribeCluster, LAG_TAG, Sender::Broker),
     (OwnRequest::Holds, ApiKey::DescribeCluster, HOLDS_TAG, Sender::Broker),
     (OwnRequest::Relief, ApiKey::DescribeCluster, RELIEF_TAG, Sender::Broker),
+    (OwnRequest::Transfer, ApiKey::DescribeCluster, TRANSFER_TAG, Sender::Broker),
     (OwnRequest::History, ApiKey::DescribeCluster, HISTORY_TAG, Sender::Anyone),
     (OwnRequest::Traffic, ApiKey::DescribeCluster, TRAFFIC_TAG, Sender::Anyone),
     (OwnRequest::Roles, ApiKey::DescribeCluster, ROLES_TAG, Sender::Anyone),

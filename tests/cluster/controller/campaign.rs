@@ -53,6 +53,7 @@ impl Fixture {
         let config =
             BrokerConfig::from_properties([("node.id", "1"), ("log.dirs", "unused")]).unwrap();
         let campaign = Campaign {
+            transfers: Default::default(),
             client: client.clone(),
             newest,
             config: Arc::new(config),
@@ -231,8 +232,13 @@ async fn ten_thousand_partitions_get_new_leaders_in_a_few_transactions() {
     shutdown.spawn(follow(one.clone(), publishers, callbacks, shutdown.clone()));
     let needed = [("node.id", "1"), ("log.dirs", "unused")];
     let config = Arc::new(BrokerConfig::from_properties(needed).unwrap());
-    let campaign =
-        Campaign { client: one.clone(), newest: newest.clone(), config, metrics: Arc::default() };
+    let campaign = Campaign {
+        client: one.clone(),
+        newest: newest.clone(),
+        config,
+        metrics: Arc::default(),
+        transfers: Default::default(),
+    };
     shutdown.spawn(campaign.run(shutdown.clone()));
     let ready = |image: &MetadataImage| {
         image.controller == Some(BROKER) && are_all_led_by(image, BrokerId(2))

@@ -93,7 +93,8 @@ fn admin_with_clock(
     clock: Arc<TrustedClock>,
 ) -> ClusterAdmin {
     let config = BrokerConfig::from_properties([("node.id", "1"), ("log.dirs", "unused")]).unwrap();
-    ClusterAdmin::new(client.clone(), image.clone(), DynamicConfig::new(Arc::new(config)), clock)
+    let dynamic = DynamicConfig::new(Arc::new(config));
+    ClusterAdmin::new(client.clone(), image.clone(), dynamic, clock, Default::default())
 }
 
 #[tokio::test(flavor = "multi_thread")]

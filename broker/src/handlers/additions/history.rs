@@ -7,14 +7,14 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::time::Duration;
 
-use ottla_common::clock::wall_time_ms;
-use ottla_common::types::TopicPartition;
+use ottla_common::clock::{monotonic_ms, wall_time_ms};
+use ottla_common::types::{BrokerId, TopicPartition};
 use ottla_diagnostics::age_ms;
 use ottla_diagnostics::limits::REPORTED_FLOWS_MAX;
 use ottla_diagnostics::losses::LossReport;
 use ottla_diagnostics::report::{
-    ClientName, CoordinatorReport, DirReport, GroupReport, HistoryQuery, HistoryReport,
-    IncidentKind, IncidentReport, Point, ReplicaReport, UnreachableBroker,
+    BacklogReport, ClientName, CoordinatorReport, DirReport, GroupReport, HistoryQuery,
+    HistoryReport, IncidentKind, IncidentReport, Point, ReplicaReport, UnreachableBroker,
 };
 use ottla_diagnostics::series::Growth;
 use ottla_diagnostics::wire;
@@ -31,7 +31,9 @@ use crate::history::now_ms;
 use crate::network::{Close, Reply};
 use crate::replication::background::repairs::damage_of;
 use crate::replication::partition::Partition;
+use crate::replication::partition::pause::backlogs;
 use crate::sampling::{key_of, sample, sample_syncs};
+use crate::transfers::BACKLOG_MS;
 
 /// The time over which the growth of logs is measured. Retention frees space in steps, by default
 /// every five minutes.
@@ -42,6 +44,9 @@ const GROWING_MAX: usize = 3;
 
 /// A failing disk makes thousands of replicas unusable.
 const UNUSABLE_MAX: usize = 10;
+
+/// A slow broker is behind in all its partitions.
+const BACKLOGS_MAX: usize = 10;
 
 /// How long a query waits for a new check of the groups.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(2);
@@ -113,6 +118,7 @@ fn report(context: &Context, query: &HistoryQuery) -> HistoryReport {
     report.lacks_oauth_keys = context.parts.logins.authenticator.lacks_keys();
     let is_fault_shown = |topic: Option<&str>| topic.map_or(asker.is_privileged, is_shown);
     report.faults = DataFaults::of(&context.parts).listed(is_fault_shown);
+    report.backlogs = asker.backlogs();
     if asker.is_privileged {
         let replicas = &context.parts.replicas;
         report.dirs = replicas.logs().dirs().iter().map(|dir| asker.dir(dir)).collect();
@@ -167,6 +173,21 @@ impl Asker<'_> {
                 && self.may_describe(Resource::Topic(&name.topic))
         });
         unusable.take(UNUSABLE_MAX).map(|name| (name.topic.to_string(), name.partition)).collect()
+    }
+
+    fn backlogs(&self) -> Vec<BacklogReport> {
+        let (mut reports, now_ms) = (Vec::new(), monotonic_ms());
+        for held in self.context.parts.replicas.all() {
+            let TopicPartition { topic, partition } = held.topic_partition();
+            for (BrokerId(broker), lag_ms) in backlogs(&held, now_ms) {
+                if lag_ms >= BACKLOG_MS && self.may_describe(Resource::Topic(topic)) {
+                    let (topic, partition) = (topic.to_string(), *partition);
+                    reports.push(BacklogReport { topic, partition, broker, lag_ms });
+                }
+            }
+        }
+        reports.truncate(BACKLOGS_MAX);
+        reports
     }
 
     fn losses(&self) -> LossReport {

@@ -5,6 +5,8 @@
 //! certainly alive. If not, another leader may have been elected, and only the followers can prove
 //! that none was (see [`succession`](crate::replication::rules::leadership::succession)).
 
+use std::sync::atomic::Ordering;
+
 use ottla_common::clock::monotonic_ms;
 use ottla_common::types::{BrokerEpoch, BrokerId};
 use ottla_protocol::error_code::ErrorCode;
@@ -15,7 +17,7 @@ use parking_lot::{MappedRwLockReadGuard, MutexGuard, RwLockReadGuard};
 
 use super::replica::Replica;
 use super::role::{LeaderState, Role, check_epoch};
-use super::{ACKS_ALL, AppendRefused, AppendRequest, FirstWrite};
+use super::{ACKS_ALL, ACKS_LEADER, AppendRefused, AppendRequest, FirstWrite};
 use crate::replication::rules::divergence::LogEnd;
 use crate::replication::rules::leadership::succession::{LeadershipStatus, Successor};
 use crate::replication::rules::leadership::{
@@ -42,6 +44,12 @@ pub(crate) struct FollowerPosition {
 pub(super) struct FollowerProgress {
     pub should_join: bool,
     pub has_new_start: bool,
+}
+
+pub(super) struct LeaderAppended {
+    pub info: AppendInfo,
+    /// Those of the request, or [`ACKS_ALL`] if a pause has begun meanwhile.
+    pub acks: i16,
 }
 
 /// Keeps a partition in the leader's role.
@@ -102,7 +110,7 @@ impl<'a> Leading<'a> {
         origin: AppendOrigin,
         request: AppendRequest,
         min_insync: usize,
-    ) -> Result<AppendInfo, AppendRefused> {
+    ) -> Result<LeaderAppended, AppendRefused> {
         let AppendRequest { records, acks, verification, may_reuse_sequence } = request;
         let log = &self.replica.log;
         let refused = |code| AppendRefused::new(code, log.log_start_offset());
@@ -125,7 +133,19 @@ impl<'a> Leading<'a> {
         {
             appended = append(records, now_ms);
         }
-        appended.map_err(|error| AppendRefused::from_storage(error, log.log_start_offset()))
+        let info =
+            appended.map_err(|error| AppendRefused::from_storage(error, log.log_start_offset()))?;
+        if acks != ACKS_LEADER {
+            return Ok(LeaderAppended { info, acks });
+        }
+        // In this order: see `pause`.
+        self.state.acknowledged_end.fetch_max(info.last_offset + 1, Ordering::SeqCst);
+        let is_paused = self.replica.pauses.load(Ordering::SeqCst) > 0;
+        Ok(LeaderAppended { info, acks: if is_paused { ACKS_ALL } else { acks } })
+    }
+
+    pub(super) fn acknowledged_end(&self) -> i64 {
+        self.state.acknowledged_end.load(Ordering::SeqCst)
     }
 
     /// Needs the role as an append does: a new leadership forgets the verifications of earlier

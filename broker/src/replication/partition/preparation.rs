@@ -1,7 +1,8 @@
 //! Prepares a replica's log for a new role. All of it runs while the role is locked for writing.
 
+use std::sync::atomic::{AtomicI64, Ordering};
+
 use ottla_bucket::rules;
-use ottla_common::clock::wall_time_ms;
 use ottla_common::types::BrokerEpoch;
 use ottla_common::verification::Verification;
 use ottla_metadata::image::PartitionImage;
@@ -27,6 +28,7 @@ impl Replica {
         intake: Intake,
     ) -> Result<LeaderState, StorageError> {
         let copies = intake == Intake::Copies;
+        self.is_current_copy.store(true, Ordering::Relaxed);
         if copies {
             self.begin_to_copy(state, since_epoch)?;
             self.yield_to_bucket(state.leader_epoch)?;
@@ -51,6 +53,7 @@ impl Replica {
             leader_epoch: state.leader_epoch,
             broker_epoch,
             leadership,
+            acknowledged_end: AtomicI64::new(offsets.end),
             intake,
             copies,
         })
@@ -163,23 +166,31 @@ impl Replica {
         self.log.local().truncate_to(self.log.log_end_offset())
     }
 
-    /// Empties a log that is left from an earlier assignment to this broker. The other replicas did
-    /// not wait for it while it was not assigned.
+    /// Empties a compacted log that may be left from an earlier assignment to this broker. The other
+    /// replicas kept no tombstones for it meanwhile, and nothing on the disk says for how long.
     pub(super) fn drop_outdated_copy(&self, state: &PartitionImage) -> Result<(), StorageError> {
-        let (id, log) = (self.shared.broker_id, self.log.local());
-        let is_new = state.adding.contains(&id)
-            && !state.isr.contains(&id)
-            && !state.elr.contains(&id)
-            && state.leader.is_some_and(|leader| leader != id);
-        if !is_new || !log.may_lack_tombstones(wall_time_ms()) {
+        if self.is_current_copy.load(Ordering::Relaxed) {
             return Ok(());
         }
-        warn!(
-            partition = %self.log.topic_partition(),
-            "this broker's old copy is older than delete.retention.ms and may hold deleted keys: \
-             copying the partition from its leader"
-        );
-        log.truncate_fully_and_start_at(log.offsets().start)
+        let (id, log) = (self.shared.broker_id, self.log.local());
+        let is_new =
+            state.adding.contains(&id) && !state.isr.contains(&id) && !state.elr.contains(&id);
+        // Until there is a leader, this log may turn out to be the most complete one.
+        if state.adding.contains(&id) && state.leader.is_none_or(|leader| leader == id) {
+            return Ok(());
+        }
+        // Flawed metadata turns both policies off.
+        let may_be_compacted = log.config().cleanup_compact || !log.config().cleanup_delete;
+        if is_new && may_be_compacted && log.size_bytes() > 0 {
+            info!(
+                partition = %self.log.topic_partition(),
+                "this broker's earlier copy may hold deleted keys: copying the partition from its \
+                 leader"
+            );
+            log.truncate_fully_and_start_at(log.offsets().start)?;
+        }
+        self.is_current_copy.store(true, Ordering::Relaxed);
+        Ok(())
     }
 
     /// Whether a replica has to wait before it takes this state. `begins` says that it would begin

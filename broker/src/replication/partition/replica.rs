@@ -34,6 +34,10 @@ pub struct Replica {
     throttles: ReplicaThrottles,
     /// Bytes appended since the last flush request.
     pub(super) unflushed_size: AtomicUsize,
+    /// How many [`WritePause`](super::pause::WritePause)s exist.
+    pub(super) pauses: AtomicUsize,
+    /// Whether the log cannot be a leftover of an earlier assignment.
+    pub(super) is_current_copy: AtomicBool,
     pub(super) committed: Committed,
     pub(super) mirroring: Mirroring,
     /// Why this replica of an internal topic cannot be loaded.
@@ -86,6 +90,8 @@ impl Replica {
             settings: ArcSwap::from_pointee(settings),
             throttles: Default::default(),
             unflushed_size: AtomicUsize::new(0),
+            pauses: AtomicUsize::new(0),
+            is_current_copy: AtomicBool::new(false),
             committed: Committed::default(),
             mirroring: Mirroring::default(),
             load_failure: Mutex::default(),

@@ -1,5 +1,7 @@
 //! The state that a partition has in each role.
 
+use std::sync::atomic::AtomicI64;
+
 use ottla_common::types::{BrokerEpoch, BrokerId};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_storage::log::AppendOrigin;
@@ -22,6 +24,8 @@ pub(super) struct LeaderState {
     /// The broker epoch in which this broker took the leadership.
     pub broker_epoch: BrokerEpoch,
     pub leadership: Box<Mutex<Leadership>>,
+    /// The end of the records that may have been acknowledged with `acks=1`.
+    pub acknowledged_end: AtomicI64,
     pub intake: Intake,
     /// Whether the leadership began with [`Intake::Copies`]. It then copies until it ends.
     pub copies: bool,

@@ -84,9 +84,7 @@ impl Partition {
     ) -> Result<(), StorageError> {
         let intake = role.intake();
         let was_leader = role.as_leader().is_some();
-        if role.leader_epoch() < 0 {
-            self.replica.drop_outdated_copy(state)?;
-        }
+        self.replica.drop_outdated_copy(state)?;
         if intake == Intake::Copies && state.leader_epoch > role.leader_epoch() {
             self.replica.forget_unused_epoch()?;
         }

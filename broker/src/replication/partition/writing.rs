@@ -14,7 +14,7 @@ use ottla_storage::log::producers::verification::PlannedWrite;
 use ottla_storage::log::{AppendInfo, AppendOrigin, ProducerDescription};
 
 use super::copying::CopyError;
-use super::leading::Leading;
+use super::leading::{LeaderAppended, Leading};
 use super::{
     ACKS_ALL, AppendRefused, AppendRequest, Appended, FirstWrite, Partition, TransactionMarker,
 };
@@ -49,10 +49,9 @@ impl Partition {
         request: AppendRequest,
     ) -> Result<Appended, AppendRefused> {
         let settings = self.replica.settings();
-        let acks = request.acks;
         let leading = self.leading_in(expected_leader_epoch)?;
         let leader_epoch = leading.state.leader_epoch;
-        let info = leading.append(origin, request, settings.min_insync)?;
+        let LeaderAppended { info, acks } = leading.append(origin, request, settings.min_insync)?;
         self.replica.throttles().as_leader.note_append(info.size_bytes as u64);
         self.watchers().tell_followers(FollowerUpdate::MoreToSend);
         self.ask_for_commit(&info, settings.durability, acks);
@@ -63,6 +62,7 @@ impl Partition {
             log_append_time_ms: info.log_append_time_ms,
             log_start_offset: start.unwrap_or(0),
             leader_epoch,
+            awaits_commit: acks == ACKS_ALL,
         })
     }
 

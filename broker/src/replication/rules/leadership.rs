@@ -29,6 +29,7 @@
 //! [`succession`] explains how a leader knows that it still leads while the coordinators cannot be
 //! reached.
 
+mod backlog;
 pub(crate) mod joining;
 pub mod succession;
 
@@ -201,8 +202,6 @@ pub struct Leadership {
     leader_epoch: i32,
     epoch_start_offset: i64,
     replicas: Vec<BrokerId>,
-    /// See [`joining::possible_leaders`].
-    possible_leaders: Vec<BrokerId>,
     /// The log's end when the ISR was last found unable to commit.
     uncommitted_until: i64,
     record: Record,
@@ -233,7 +232,6 @@ impl Leadership {
             leader_epoch: state.leader_epoch,
             epoch_start_offset: beginning.epoch_start_offset,
             replicas: state.replicas.clone(),
-            possible_leaders: joining::possible_leaders(state),
             uncommitted_until: 0,
             record: Record::of(state),
             change: Change::None,
@@ -302,7 +300,6 @@ impl Leadership {
     pub fn update(&mut self, state: &PartitionImage) -> Vec<BrokerId> {
         let mut taken_out = Vec::new();
         self.replicas.clone_from(&state.replicas);
-        self.possible_leaders = joining::possible_leaders(state);
         self.followers.retain(|broker, _| state.replicas.contains(broker));
         if state.state_version > self.record.version {
             let own = match &self.change {

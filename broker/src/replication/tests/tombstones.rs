@@ -23,22 +23,22 @@ fn what_is_known_of_other_replicas_ends_with_the_role() {
 }
 
 #[test]
-fn an_old_compacted_copy_is_not_continued_by_a_new_assignment() {
-    for (adding, is_old, end) in
+fn a_compacted_copy_is_not_continued_by_a_new_assignment() {
+    for (adding, is_compacted, end) in
         [(vec![BROKER], true, 0), (vec![BROKER], false, 1), (vec![], true, 1)]
     {
         let folder = ottla_testing::folder();
         let partition = followed(&folder);
         let log = partition.log().local();
         append_one(&log);
-        log.set_config(Arc::new(LogConfig { cleanup_compact: true, ..LogConfig::default() }));
-        if is_old {
-            let segment = std::fs::File::open(log.folder().join("00000000000000000000.log"));
-            segment.unwrap().set_modified(std::time::UNIX_EPOCH + Duration::from_secs(1)).unwrap();
-        }
+        let config = LogConfig { cleanup_compact: is_compacted, ..LogConfig::default() };
+        log.set_config(Arc::new(config));
         let (replicas, isr) = (vec![BrokerId(2), BROKER], vec![BrokerId(2)]);
         let state = PartitionImage { replicas, isr, adding, ..led_elsewhere(1, None) };
+        let leaderless = PartitionImage { leader: None, leader_epoch: 0, ..state.clone() };
+        partition.apply(&leaderless, Some(BrokerEpoch(0))).unwrap();
+        assert_eq!(log.offsets().end, 1, "an election may need it");
         partition.apply(&state, Some(BrokerEpoch(0))).unwrap();
-        assert_eq!(log.offsets().end, end, "{state:?}, old: {is_old}");
+        assert_eq!(log.offsets().end, end, "{state:?}, compacted: {is_compacted}");
     }
 }

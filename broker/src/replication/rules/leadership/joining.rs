@@ -5,7 +5,6 @@
 //! watermark waits for it briefly, as it will once the replica is a member.
 
 use ottla_common::types::BrokerId;
-use ottla_metadata::image::PartitionImage;
 
 use super::{Ends, Follower, IsrRound, Leadership};
 
@@ -18,15 +17,8 @@ pub(crate) const AWAITED_MAX_MS: u64 = LAG_MAX_MS + 50;
 /// Waits for one replica begin at least this far apart, so those that fail delay few commits.
 pub(super) const AWAITED_EVERY_MS: u64 = 3_000;
 
-/// How far a possible leader may be behind the present one when it joins an ISR that cannot commit.
+/// How far a replica may be behind the leader when it joins an ISR that cannot commit.
 const TAKEOVER_LAG_MAX_MS: u64 = 1_000;
-
-/// The replicas to which a reassignment may leave the partition: the new ones, and all if it
-/// removes the leader.
-pub(super) fn possible_leaders(state: &PartitionImage) -> Vec<BrokerId> {
-    let removes_leader = state.leader.is_some_and(|leader| state.removing.contains(&leader));
-    if removes_leader { state.replicas.clone() } else { state.adding.clone() }
-}
 
 impl Follower {
     fn is_worth_a_wait(&self, now_ms: u64) -> bool {
@@ -36,16 +28,15 @@ impl Follower {
 }
 
 impl Leadership {
-    /// Whether a possible leader has to copy more than the high watermark asks for. While that
-    /// stands still, any number of records with `acks=1` may lie beyond it, and the replica's
-    /// joining may complete a reassignment that removes their only copy.
+    /// Whether a replica has to copy more than the high watermark asks for. While that stands
+    /// still, any number of records with `acks=1` may lie beyond it, and once the replica has
+    /// joined, a reassignment or a rolling restart may make it the leader.
     pub(super) fn lacks_uncommitted(&self, id: BrokerId, own: Ends, now_ms: u64) -> bool {
         let keeps_up = |known: &Follower| {
             known.ends.log_end_offset >= own.log_end_offset
                 || known.caught_up_at_ms.is_some_and(|at_ms| now_ms <= at_ms + TAKEOVER_LAG_MAX_MS)
         };
-        self.possible_leaders.contains(&id)
-            && self.high_watermark() < self.uncommitted_until
+        self.high_watermark() < self.uncommitted_until
             && !self.followers.get(&id).is_some_and(keeps_up)
     }
 

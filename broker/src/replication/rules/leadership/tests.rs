@@ -94,26 +94,22 @@ fn a_new_replica_copies_what_lies_beyond_a_standing_high_watermark_before_it_joi
 }
 
 #[test]
-fn a_follower_that_returns_does_not_let_a_move_end_without_the_uncommitted_records() {
-    let moving = |isr: &[i32], version| PartitionImage {
-        adding: ids(&[3]),
-        removing: ids(&[1]),
-        ..state(isr, version)
-    };
-    let mut during = led_by_one(&[1]);
-    during.update(&moving(&[1], 0));
-    fetch(&mut during, 2, 10, 500, 0);
-    assert_eq!(propose(&mut during, 500, 0), None);
+fn a_follower_that_returns_copies_that_too() {
+    let mut leadership = led_by_one(&[1]);
+    fetch(&mut leadership, 2, 10, 500, 0);
+    assert_eq!(propose(&mut leadership, 500, 0), None);
+    fetch(&mut leadership, 2, 500, 500, 5000);
+    assert_eq!(propose(&mut leadership, 500, 5000).unwrap().state.isr, ids(&[1, 2]));
+}
 
-    let mut before = led_by_one(&[1]);
-    fetch(&mut before, 2, 10, 500, 0);
-    let proposal = propose(&mut before, 500, 0).unwrap();
-    before.resolve(&proposal, Outcome::Written);
-    before.update(&moving(&[1, 2], 1));
-    fetch(&mut before, 3, 20, 500, 1);
-    assert_eq!(propose(&mut before, 500, 1), None);
-    fetch(&mut before, 3, 500, 500, 2);
-    assert_eq!(propose(&mut before, 500, 2).unwrap().state.isr, ids(&[1, 2, 3]));
+#[test]
+fn a_follower_in_sync_has_a_backlog_only_of_acknowledged_records() {
+    let mut leadership = led_by_one(&[1, 2, 3]);
+    fetch(&mut leadership, 2, 500, 500, 0);
+    fetch(&mut leadership, 3, 100, 500, 0);
+    assert_eq!(leadership.backlogs(400, 4000), [(BrokerId(3), 4000)]);
+    assert_eq!(leadership.backlogs(100, 4000), [], "nobody was told that the rest is stored");
+    assert_eq!([2, 3].map(|id| leadership.is_copied_by(BrokerId(id), 400)), [true, false]);
 }
 
 #[test]

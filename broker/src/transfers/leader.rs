@@ -1,0 +1,134 @@
+//! A leader's part in a transfer. It first lets the successor copy its backlog while writes
+//! continue, and only then pauses them for the rest. So a pause is short, and a successor that
+//! hangs causes none.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_common::tasks;
+use ottla_common::types::Zxid;
+use ottla_metadata::watcher::ImageHandle;
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep};
+use tracing::warn;
+
+use super::{BACKLOG_MS, Transfer, TransferReply, TransferRequest};
+use crate::replication::partition::Partition;
+use crate::replication::partition::pause::{CatchUp, WritePause};
+use crate::replication::replica_manager::ReplicaManager;
+
+/// How long a request to pause waits for the image from which it follows.
+const IMAGE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How long a successor may take, before the pause and again during it.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long a pause lasts for a broker that has asked for it and then falls silent.
+const SILENCE_MAX: Duration = Duration::from_secs(5);
+
+/// The time between two looks at the successors, unless a look takes longer.
+const POLL_PAUSE: Duration = Duration::from_millis(1);
+
+pub(super) struct PausingLeader {
+    replicas: Arc<ReplicaManager>,
+    image: ImageHandle,
+    /// By a random ID.
+    pauses: Mutex<HashMap<u64, Vec<WritePause>>>,
+}
+
+/// A transfer of one of this broker's replicas.
+struct Pending {
+    transfer: Transfer,
+    partition: Arc<Partition>,
+    pause: Option<WritePause>,
+}
+
+struct CaughtUp {
+    ready: Vec<Pending>,
+    lagging: Vec<Pending>,
+}
+
+impl PausingLeader {
+    pub(super) fn new(replicas: Arc<ReplicaManager>, image: ImageHandle) -> Self {
+        Self { replicas, image, pauses: Mutex::default() }
+    }
+
+    pub(super) async fn serve(self: &Arc<Self>, request: TransferRequest) -> TransferReply {
+        match request {
+            TransferRequest::Pause { zxid, transfers } => {
+                self.image.reached(Zxid(zxid), IMAGE_TIMEOUT).await;
+                self.pause(transfers).await
+            }
+            TransferRequest::Resume { zxid, pause_id } => {
+                let _pauses = self.pauses.lock().remove(&pause_id);
+                self.image.reached(Zxid(zxid), SILENCE_MAX).await;
+                TransferReply::default()
+            }
+        }
+    }
+
+    async fn pause(self: &Arc<Self>, transfers: Vec<Transfer>) -> TransferReply {
+        let first = catch_up(self.pending(transfers), CATCH_UP_TIMEOUT).await;
+        let second = catch_up(paused(first.ready), CATCH_UP_TIMEOUT).await;
+        let (leader, pause_id) = (self.clone(), fastrand::u64(..));
+        self.pauses.lock().insert(pause_id, pauses(second.ready));
+        tasks::spawn(async move {
+            sleep(SILENCE_MAX).await;
+            leader.pauses.lock().remove(&pause_id);
+        });
+        let lagging = first.lagging.into_iter().chain(second.lagging);
+        TransferReply { pause_id, lagging: lagging.map(|pending| pending.transfer).collect() }
+    }
+
+    pub(super) async fn pause_for_shutdown(&self, transfers: Vec<Transfer>) -> Vec<WritePause> {
+        let mut first = catch_up(self.pending(transfers), CATCH_UP_TIMEOUT).await;
+        first.ready.append(&mut first.lagging);
+        let mut second = catch_up(paused(first.ready), Duration::from_millis(BACKLOG_MS)).await;
+        for Pending { transfer: Transfer { topic, partition, to, .. }, .. } in &second.lagging {
+            warn!(
+                topic, partition, successor = %to,
+                "the next leader has not caught up: the acks=1 records that it lacks will be lost"
+            );
+        }
+        second.ready.append(&mut second.lagging);
+        pauses(second.ready)
+    }
+
+    fn pending(&self, transfers: Vec<Transfer>) -> Vec<Pending> {
+        let find = |transfer: Transfer| {
+            let partition = self.replicas.partition(&transfer.topic, transfer.partition).ok()?;
+            Some(Pending { transfer, partition, pause: None })
+        };
+        transfers.into_iter().filter_map(find).collect()
+    }
+}
+
+fn paused(mut all: Vec<Pending>) -> Vec<Pending> {
+    for pending in &mut all {
+        pending.pause = Some(WritePause::begin(&pending.partition));
+    }
+    all
+}
+
+fn pauses(all: Vec<Pending>) -> Vec<WritePause> {
+    all.into_iter().filter_map(|pending| pending.pause).collect()
+}
+
+/// Waits until the successors have what is acknowledged now.
+async fn catch_up(all: Vec<Pending>, limit: Duration) -> CaughtUp {
+    let (deadline, mut ready) = (Instant::now() + limit, Vec::new());
+    let begin =
+        |pending: Pending| (CatchUp::begin(&pending.partition, pending.transfer.to), pending);
+    let mut waiting: Vec<_> = all.into_iter().map(begin).collect();
+    loop {
+        let began = Instant::now();
+        let done = waiting.extract_if(.., |(catch_up, _)| catch_up.is_done());
+        ready.extend(done.map(|(_, pending)| pending));
+        if waiting.is_empty() || began >= deadline {
+            let lagging = waiting.into_iter().map(|(_, pending)| pending).collect();
+            return CaughtUp { ready, lagging };
+        }
+        sleep(began.elapsed().max(POLL_PAUSE)).await;
+    }
+}
