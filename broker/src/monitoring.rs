@@ -12,6 +12,7 @@ mod groups;
 mod impairments;
 mod lags;
 mod mirrors;
+mod moves;
 mod retention;
 mod server;
 mod share;
@@ -32,7 +33,9 @@ use ottla_common::process::process_metrics::ProcessMetrics;
 use ottla_common::protected_mode::ProtectedMode;
 use ottla_common::tasks;
 use ottla_common::types::{BrokerEpoch, TopicPartition};
+use ottla_metadata::image::PartitionImage;
 use ottla_protocol::ApiKey;
+use ottla_storage::disk::usage::VolumeUsage;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet, text};
 use prometheus_client::metrics::MetricType;
@@ -152,11 +155,15 @@ impl Pages for BrokerPages {
     fn warnings(&self) -> Vec<String> {
         let dirs = self.parts.replicas.logs().dirs().iter();
         let full = dirs.filter(|dir| dir.space().is_short()).map(|dir| {
-            let free = dir.volume_bytes().map_or(0, |(_, free)| free);
+            let free = match dir.volume_usage() {
+                Some(VolumeUsage { inodes: Some(inodes), .. }) if inodes.used_percent() >= 99 => {
+                    format!(" ({} inodes free)", inodes.free)
+                }
+                Some(usage) => format!(" ({} bytes free)", usage.free_bytes),
+                None => String::new(),
+            };
             let path = dir.path().display();
-            format!(
-                "the disk of log directory {path} is full ({free} bytes free): appends are rejected"
-            )
+            format!("the disk of log directory {path} is full{free}: appends are rejected")
         });
         let silence = self.parts.admin.silence().map(|silence| {
             let seconds = silence.as_secs();
@@ -170,6 +177,7 @@ impl Pages for BrokerPages {
         full.chain(logs)
             .chain(DataFaults::of(&self.parts).warnings(|_| true))
             .chain(impairments::warnings(&self.parts))
+            .chain(self.parts.image.load().lack_of(self.parts.broker_id))
             .chain(troubles::slow_disks(&self.parts))
             .chain(self.connection_limits.iter().filter_map(SharedLimits::recent_refusal))
             .chain(self.parts.dynamic.at(&self.parts.image.load()).problem())
@@ -245,6 +253,7 @@ impl Figures {
         gauges.extend(transactions::gauges(parts));
         gauges.extend(share::gauges(parts));
         gauges.extend(bucket::gauges(parts));
+        gauges.extend(moves::gauges(parts));
         gauges.extend(metrics.certificates.expiry_s().map(|expiry_s| {
             let help = "When the first of the listeners' certificates expires, as Unix time";
             ("tls_certificate_expiry_timestamp_seconds", help, expiry_s as f64)
@@ -325,6 +334,7 @@ impl Figures {
         figures.counters.extend(repairs(parts));
         figures.counters.extend(share::counters(parts));
         figures.counters.extend(bucket::counters(parts));
+        figures.counters.extend(moves::counters(parts));
         figures.counters.extend(refusals(parts));
         figures
     }
@@ -361,8 +371,12 @@ fn gauges(pages: &BrokerPages) -> Vec<GaugeFigure> {
         let name = partition.topic_partition();
         let placed = image.topic(&name.topic).and_then(|topic| topic.partition(name.partition));
         let min_insync = partition.replica().settings().min_insync;
+        // A replica that is being added is not missed.
+        let lacks_replica = |placed: &PartitionImage| {
+            placed.replicas.iter().any(|id| !isr.contains(id) && !placed.adding.contains(id))
+        };
         leaders += 1;
-        under_replicated += i32::from(placed.is_some_and(|p| isr.len() < p.replicas.len()));
+        under_replicated += i32::from(placed.is_some_and(lacks_replica));
         under_min_isr += i32::from(isr.len() < min_insync);
         at_min_isr += i32::from(isr.len() == min_insync);
     }

@@ -24,7 +24,7 @@ use ottla_common::tasks;
 use ottla_metadata::dynamic_config::DynamicConfig;
 use ottla_metadata::image::MetadataImage;
 use ottla_metadata::watcher::{ImageHandle, Newest};
-use ottla_moves::healing::{HealingInput, Timers};
+use ottla_moves::healing::{CrashLoops, HealingInput, Timers};
 use ottla_moves::requests::{HealingCheck, PlanProgress};
 use ottla_moves::round::{self, Round};
 use ottla_moves::stalls::Stalls;
@@ -37,6 +37,7 @@ use self::store::{PlanStore, plans_of};
 use self::survey::Surveyor;
 use crate::admin::partition_admin::{ElectionType, PerPartition};
 use crate::admin::{AdminError, ClusterAdmin};
+use crate::metrics::Counter;
 use crate::peers::{Peers, Purpose};
 
 /// The pause after a round is as long as the round, within these bounds.
@@ -66,12 +67,15 @@ pub(crate) struct Mover {
     /// From the last round.
     progress: parking_lot::Mutex<BTreeMap<Goal, PlanProgress>>,
     checks: Checks,
+    pub started: Counter,
+    pub reverted: Counter,
 }
 
 /// What one round leaves to the next.
 #[derive(Default)]
 struct Memory {
     stalls: Stalls,
+    crash_loops: CrashLoops,
     timers: Timers,
     /// The start of the balancing whose partitions are in `balance`.
     balance_of: Option<i64>,
@@ -99,6 +103,8 @@ impl Mover {
             failure: parking_lot::Mutex::default(),
             progress: parking_lot::Mutex::default(),
             checks: Checks::default(),
+            started: Counter::default(),
+            reverted: Counter::default(),
         })
     }
 
@@ -157,10 +163,11 @@ impl Mover {
                 return Ok(interval);
             }
         }
-        let survey = self.surveyor.survey(&image).await?;
+        let mut survey = self.surveyor.survey(&image).await?;
         let (suspension, timers) = (triggers.suspension.clone(), memory.timers.clone());
         let input =
             HealingInput { config, suspension, monotonic_ms: monotonic_ms(), wall_ms, timers };
+        memory.crash_loops.observe(&mut survey, config, input.monotonic_ms);
         memory.stalls.observe(&survey, &plans.moves, input.monotonic_ms);
         let round = tasks::block_in_place(|| {
             round::decide(&survey, &plans, &memory.balance, &memory.stalls, &input)
@@ -173,6 +180,8 @@ impl Mover {
         let ops = self.store.reassignment_ops(&image, &round.reassignments)?;
         self.store.write(&image, &round.plans, ops).await?;
         log_moves(&survey, &round);
+        self.started.add(round.started().count() as u64);
+        self.reverted.add(round.reverted.len() as u64);
         log_plans(&stored, &round.plans);
         memory.timers = round.timers;
         if round.reverted.is_empty() {
@@ -237,8 +246,7 @@ impl Mover {
 
 fn log_moves(survey: &Survey, round: &Round) {
     let name = |key| survey.partition(key).map(|found| found.name.to_string()).unwrap_or_default();
-    let moves = round.plans.moves.iter();
-    for moved in moves.filter(|moved| round.reassignments.contains_key(&moved.partition)) {
+    for moved in round.started() {
         let (partition, from, to) = (name(moved.partition), moved.from.0, moved.to.0);
         info!(%partition, from, to, "moving a replica");
     }

@@ -2,7 +2,7 @@
 //!
 //! `holds` asks the groups' coordinators, where `offsets` answers, and gives the answers to the
 //! logs. `disk` watches one log directory and asks the `leaders` for room, where `early` deletes.
-//! `figures` measures what is kept.
+//! `figures` measures what is kept, and `space` accounts for each disk.
 
 mod disk;
 mod early;
@@ -10,9 +10,10 @@ mod figures;
 mod holds;
 mod leaders;
 pub(crate) mod offsets;
+pub(crate) mod space;
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -69,15 +70,6 @@ impl RetentionWatch {
     /// broker leads.
     pub(crate) fn retained_ms(&self) -> BTreeMap<Arc<str>, u64> {
         self.figures.lock().retained_ms()
-    }
-
-    /// What would go from this log directory if its disk ran short.
-    pub(crate) fn expendable_bytes(&self, dir: &Path) -> u64 {
-        // A disk that stays short evidently does not get them.
-        if self.problems.lock().contains_key(dir) {
-            return 0;
-        }
-        self.figures.lock().expendable_bytes(dir)
     }
 
     /// As a leader, since the broker's start.

@@ -28,6 +28,21 @@ pub struct PlacementRequest {
     pub start: usize,
 }
 
+/// The brokers that cannot serve clients as most of the others do, each with a service that it
+/// lacks, such as a listener. If that is true of all, none is preferable, and none is returned.
+pub fn lacked_services(
+    services: &BTreeMap<BrokerId, BTreeSet<String>>,
+) -> BTreeMap<BrokerId, String> {
+    let mut counts: BTreeMap<&String, usize> = BTreeMap::new();
+    services.values().flatten().for_each(|service| *counts.entry(service).or_default() += 1);
+    counts.retain(|_, count| 2 * *count >= services.len());
+    let lacked = |(id, own): (&BrokerId, &BTreeSet<String>)| {
+        Some((*id, (*counts.keys().find(|service| !own.contains(**service))?).clone()))
+    };
+    let lacking: BTreeMap<_, _> = services.iter().filter_map(lacked).collect();
+    if lacking.len() < services.len() { lacking } else { BTreeMap::new() }
+}
+
 /// The replicas of each new partition, preferred leader first. `None` if there are fewer brokers
 /// than replicas, or `replication_factor` is 0.
 pub fn place(

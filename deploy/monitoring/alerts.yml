@@ -118,11 +118,13 @@ groups:
           ottla_broker_disk_free_bytes / ottla_broker_disk_size_bytes < 0.15
           unless ((ottla_broker_disk_free_bytes + ottla_broker_disk_expendable_bytes) / ottla_broker_disk_size_bytes >= 0.15
           and ottla_broker_disk_free_bytes / ottla_broker_disk_size_bytes >= 0.1)
+          unless (ottla_broker_disk_free_bytes + ottla_broker_disk_reclaimable_bytes) / ottla_broker_disk_size_bytes >= 0.15
+          or ottla_broker_disk_free_inodes / ottla_broker_disk_inodes < 0.1
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.dir }} on {{ $labels.instance }} has {{ $value | humanizePercentage }} free"
+          summary: "{{ $labels.dir }} on {{ $labels.instance }} has only {{ $value | humanizePercentage }} of its space or of its inodes free"
       - alert: OttlaConsumerGroupStalled
         expr: >-
           max by (group, topic) (min_over_time(ottla_broker_consumer_group_lag[10m]) > 0

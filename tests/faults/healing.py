@@ -174,7 +174,7 @@ def nothing_moves(site: Site) -> None:
     outlast_the_delay()
     for node in (4, 5):
         brokers[node].start()
-    site.until_healing_says("broker 6 is down, and is due for replacement")
+    site.until_healing_says("broker 6 is down, and is due to be replaced")
     brokers[6].start()
     site.until_whole()
     expect(not site.moves(), "a stop of all servers moves nothing, although they return one by one")
@@ -184,7 +184,7 @@ def nothing_moves(site: Site) -> None:
     site.until_healing_says(f"no broker of rack {site.racks[1]} is running")
     outlast_the_delay()
     brokers[1].start()
-    site.until_healing_says("broker 4 is down, and is due for replacement")
+    site.until_healing_says("broker 4 is down, and is due to be replaced")
     brokers[4].start()
     site.until_whole()
     expect(not site.moves(), "a rack that is away moves nothing")

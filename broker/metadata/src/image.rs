@@ -16,6 +16,7 @@ mod flaws;
 mod history;
 mod log_reports;
 mod mirrors;
+mod placement;
 mod remote;
 mod roles;
 
@@ -26,8 +27,9 @@ use imbl::{OrdMap, OrdSet};
 use ottla_common::acl::{AclSet, MembershipSupport, ResourcePattern};
 use ottla_common::cluster_tree::{
     ConfigKind, DEFAULT_ENTITY, DelegationToken, DeletedTopic, Endpoint, Goal, InterBrokerSecret,
-    MovePlans, PartitionKey, PartitionLosses, ProducerIdBlock, QuotaEntity, RegisteredLogDirs,
-    ReplicaMove, RestoredTopic, TrashedTopic, TreeHistory, TreePath,
+    MovePlans, PartitionAssignment, PartitionKey, PartitionLosses, ProducerIdBlock, QuotaEntity,
+    RegisteredLogDirs, ReplicaMove, RestoredTopic, TopicAssignment, TrashedTopic, TreeHistory,
+    TreePath,
 };
 use ottla_common::scram::{ScramCredential, ScramMechanism, credential_id};
 use ottla_common::types::{BrokerEpoch, BrokerId, TopicId, Zxid, is_internal_name};
@@ -55,6 +57,8 @@ pub struct MetadataImage {
     /// The epoch of the last elected controller. The node version guards the writes of controllers.
     pub controller_epoch: Guarded<i32>,
     pub brokers: BTreeMap<BrokerId, Arc<BrokerImage>>,
+    /// The brokers that lack a listener or the bucket, unlike most others, and what they lack.
+    pub lacked_services: BTreeMap<BrokerId, String>,
     pub topics: OrdMap<Arc<str>, Arc<TopicImage>>,
     /// An index of `topics` by ID.
     pub topic_names: OrdMap<TopicId, Arc<str>>,
@@ -175,6 +179,23 @@ impl TopicImage {
 
     pub fn partition(&self, partition: i32) -> Option<&PartitionImage> {
         usize::try_from(partition).ok().and_then(|index| self.partitions.get(index))
+    }
+
+    /// The topic's node after a change. Partitions that are not in `placed` keep their replicas.
+    pub fn assignment_with(&self, placed: &[(i32, PartitionAssignment)]) -> TopicAssignment {
+        let present = self.partitions.iter().map(|partition| PartitionAssignment {
+            replicas: partition.replicas.clone(),
+            adding: partition.adding.clone(),
+            removing: partition.removing.clone(),
+        });
+        let mut partitions: Vec<PartitionAssignment> = present.collect();
+        for (number, assignment) in placed {
+            let index = usize::try_from(*number).unwrap_or(usize::MAX);
+            if let Some(partition) = partitions.get_mut(index) {
+                partition.clone_from(assignment);
+            }
+        }
+        TopicAssignment { topic_id: self.id, partitions }
     }
 }
 
@@ -343,10 +364,13 @@ impl MetadataImage {
         })
     }
 
-    /// Whether new replicas may be placed on a broker: it creates logs, and is neither cordoned
-    /// (KIP-1066) nor being drained.
+    /// Whether new replicas may be placed on a broker: it creates logs, lacks no service, and is
+    /// neither cordoned (KIP-1066) nor being drained.
     pub fn takes_replicas(&self, id: BrokerId) -> bool {
-        self.creates_logs(id) && !self.is_cordoned(id) && !self.is_draining(id)
+        self.creates_logs(id)
+            && !self.lacks_service(id)
+            && !self.is_cordoned(id)
+            && !self.is_draining(id)
     }
 
     pub fn is_draining(&self, id: BrokerId) -> bool {

@@ -56,8 +56,12 @@ pub fn compare_logs(
     };
     let mut reports: Vec<Entry> = partition.replicas.iter().filter_map(report).collect();
     // A log that awaits a repair leads only if no other is as complete.
-    reports
-        .sort_by_key(|(broker, _)| image.impairments_of(*broker, topic.id, number).is_unreadable);
+    reports.sort_by_key(|(broker, _)| {
+        (
+            image.impairments_of(*broker, topic.id, number).is_unreadable,
+            image.lacks_service(*broker),
+        )
+    });
     Some(compare(partition, &reports, is_live))
 }
 

@@ -31,12 +31,13 @@ pub(crate) const SILENCE_MS: u64 = 20_000;
 pub const SHORT_PERCENT: u64 = 85;
 
 /// The usage down to which a short disk deletes.
-pub(crate) const TARGET_PERCENT: u64 = 80;
+pub const TARGET_PERCENT: u64 = 80;
 
-/// From this usage on, a disk does not wait for the eviction of tiered segments.
+/// From this usage on, a disk does not wait for the upload of tiered segments.
 pub(crate) const URGENT_PERCENT: u64 = 90;
 
-/// A disk that cannot end its shortage still deletes down to this usage once, to take writes.
+/// From this usage on, a disk waits for nothing. One that cannot end its shortage still deletes
+/// down to here once, to take writes.
 pub(crate) const WRITABLE_PERCENT: u64 = 95;
 
 /// How long a file system may take to show freed space. Btrfs commits every 30 seconds.

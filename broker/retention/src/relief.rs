@@ -13,7 +13,10 @@ pub struct Survey {
     /// Of all logs in the directory.
     pub log_bytes: u64,
     pub trash_bytes: u64,
-    /// Of tiered logs, which eviction frees without deleting a record.
+    /// Of the segments that the bucket has, and of the copies that the controller takes back from a
+    /// short disk. They go without a loss.
+    pub reclaimable_bytes: u64,
+    /// Of the other segments of tiered logs, which have to be uploaded first.
     pub tiered_bytes: u64,
     /// Of the segments that may go early.
     pub expendable_bytes: u64,
@@ -83,8 +86,12 @@ impl Relief {
     pub fn bytes_to_delete(&mut self, survey: &Survey, now_ms: u64) -> u64 {
         let (mut disk, log_bytes) = (self.expected(survey, now_ms), survey.log_bytes);
         let is_all_freed = disk.free_bytes - survey.disk.free_bytes <= disk.total_bytes / 100;
-        if disk.used_percent() < URGENT_PERCENT {
+        let used_percent = disk.used_percent();
+        if used_percent < URGENT_PERCENT {
             disk = disk.after_freeing(survey.tiered_bytes);
+        }
+        if used_percent < WRITABLE_PERCENT {
+            disk = disk.after_freeing(survey.reclaimable_bytes);
         }
         let bytes = if disk.after_freeing(survey.expendable_bytes).is_short() {
             let lasting = self.lasting.get_or_insert(Lasting { log_bytes, yielded_bytes: 0 });
@@ -151,7 +158,14 @@ mod tests {
     /// On a disk of 100 bytes.
     fn survey(used: u64, log_bytes: u64, expendable_bytes: u64) -> Survey {
         let disk = DiskUsage { broker: 1, total_bytes: 100, free_bytes: 100 - used };
-        Survey { disk, log_bytes, trash_bytes: 0, tiered_bytes: 0, expendable_bytes }
+        Survey {
+            disk,
+            log_bytes,
+            trash_bytes: 0,
+            reclaimable_bytes: 0,
+            tiered_bytes: 0,
+            expendable_bytes,
+        }
     }
 
     #[test]
@@ -210,6 +224,15 @@ mod tests {
             Relief::default().bytes_to_delete(&survey, 0)
         };
         assert_eq!([bytes(89), bytes(90)], [0, 10]);
+    }
+
+    #[test]
+    fn what_goes_without_a_loss_comes_first_while_the_disk_takes_writes() {
+        let bytes = |used| {
+            let survey = Survey { reclaimable_bytes: 20, ..survey(used, 80, 50) };
+            Relief::default().bytes_to_delete(&survey, 0)
+        };
+        assert_eq!([bytes(94), bytes(95)], [0, 15]);
     }
 
     #[test]

@@ -1,5 +1,5 @@
-//! Chooses the brokers for new replicas: live brokers and, if there are too few of them, brokers
-//! that are known but currently down.
+//! Chooses the brokers for new replicas: those that take replicas and, if there are too few of them,
+//! brokers that lack a listener or are currently down.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,11 +30,18 @@ impl KnownBrokers<'_> {
         replication_factor: usize,
     ) -> Placed {
         let live = self.image.brokers.values().filter(|b| self.image.takes_replicas(b.id));
-        let live: Vec<ReplicaCandidate> =
+        let mut live: Vec<ReplicaCandidate> =
             live.map(|b| ReplicaCandidate { broker_id: b.id, rack: b.rack.clone() }).collect();
         let away: Vec<BrokerId> =
             self.away.keys().copied().filter(|id| !self.is_cordoned(*id)).collect();
-        let count = live.len() + away.len();
+        let mut lacking = Vec::from_iter(self.image.lacked_services.keys().copied());
+        lacking.retain(|id| self.image.creates_logs(*id) && !self.is_cordoned(*id));
+        if live.is_empty() {
+            live.extend(
+                lacking.drain(..).map(|broker_id| ReplicaCandidate { broker_id, rack: None }),
+            );
+        }
+        let count = live.len() + lacking.len() + away.len();
         let on_live = replication_factor.min(live.len());
         // Random for added partitions, too: otherwise many topics that grow in the same way would
         // all add them on the same brokers.
@@ -59,9 +66,11 @@ impl KnownBrokers<'_> {
             );
             AdminError::new(ErrorCode::InvalidReplicationFactor, text)
         })?;
-        // Fills up with brokers that are away, starting at another one for each partition.
+        // Fills up with the others, starting at another one for each partition.
         for (number, replicas) in placed.iter_mut().enumerate() {
-            let others = away.iter().cycle().skip(number % away.len().max(1));
+            let others = [&lacking, &away]
+                .into_iter()
+                .flat_map(|ids| ids.iter().cycle().skip(number % ids.len().max(1)).take(ids.len()));
             replicas.extend(others.take(replication_factor - on_live));
         }
         Ok(placed)

@@ -105,7 +105,7 @@ impl ClusterAdmin {
         let election = PartitionElection::new(partition, image.controller_epoch.value, presence);
         let decision = match wanted {
             ElectionType::Preferred if partition.leader == partition.replicas.first().copied() => {
-                return Err(refused(ErrorCode::ElectionNotNeeded));
+                election.prefer().ok_or(ErrorCode::ElectionNotNeeded)
             }
             ElectionType::Preferred => {
                 election.prefer().ok_or(ErrorCode::PreferredLeaderNotAvailable)

@@ -448,7 +448,7 @@ fn first_state(replicas: &[BrokerId], image: &MetadataImage) -> PartitionState {
     let live: Vec<BrokerId> =
         replicas.iter().copied().filter(|broker| image.is_electable(*broker)).collect();
     PartitionState {
-        leader: live.first().copied(),
+        leader: live.iter().copied().min_by_key(|broker| image.lacks_service(*broker)),
         leader_epoch: 0,
         isr: if live.is_empty() { replicas.to_vec() } else { live },
         controller_epoch: image.controller_epoch.value,

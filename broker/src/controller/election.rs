@@ -128,16 +128,23 @@ impl<'a, P: Fn(BrokerId) -> Option<Presence>> PartitionElection<'a, P> {
     }
 
     /// The state with the preferred leader elected, or `None` if it leads already or cannot lead.
+    /// To a leader that lacks a service, any replica is preferred that lacks none.
     pub fn prefer(&self) -> Option<ElectionDecision> {
-        let preferred = *self.partition.replicas.first()?;
         // Without a leader, the logs may have to be compared first.
-        let leader = self.partition.leader.filter(|leader| *leader != preferred)?;
-        let can_lead = self.is_available(preferred)
-            && self.partition.isr.contains(&preferred)
-            && self.fitness(preferred).may_replace(self.fitness(leader));
-        if !can_lead {
-            return None;
-        }
+        let leader = self.partition.leader?;
+        let can_lead = |id: &BrokerId| {
+            *id != leader
+                && self.is_available(*id)
+                && self.partition.isr.contains(id)
+                && self.fitness(*id).may_replace(self.fitness(leader))
+        };
+        let lacks_service = |id| (self.presence)(id).is_some_and(|presence| presence.lacks_service);
+        let mut replicas = self.partition.replicas.iter().copied();
+        let preferred = if lacks_service(leader) {
+            replicas.find(|id| can_lead(id) && !lacks_service(*id))?
+        } else {
+            replicas.next().filter(can_lead)?
+        };
         let isr = self.partition.isr.clone();
         Some(self.decision(
             ElectionKind::Preferred,

@@ -21,6 +21,8 @@ pub struct Presence {
     pub is_leaving: bool,
     /// It lacks the keys of an OAuth provider, and turns clients away.
     pub awaits_keys: bool,
+    /// It lacks a listener or the bucket, unlike most other brokers.
+    pub lacks_service: bool,
     pub disk: DiskCondition,
     pub impairments: Impairments,
     /// It has reported its log, and has kept running since it was last in sync. After a restart
@@ -36,6 +38,7 @@ impl Presence {
             broker_epoch: broker.broker_epoch,
             is_leaving: broker.shutting_down,
             awaits_keys: broker.awaits_keys,
+            lacks_service: image.lacks_service(id),
             disk: image.disk_of(id, topic, partition),
             impairments: image.impairments_of(id, topic, partition),
             vouches_for_log: image
@@ -80,6 +83,7 @@ impl Drawbacks {
 pub(super) struct Fitness {
     disk: DiskCondition,
     awaits_keys: bool,
+    lacks_service: bool,
     failed: Drawbacks,
     /// Includes what has failed.
     suspect: Drawbacks,
@@ -110,6 +114,7 @@ impl Fitness {
         Self {
             disk: own.disk,
             awaits_keys: own.awaits_keys,
+            lacks_service: own.lacks_service,
             failed: drawbacks(Condition::Failed),
             suspect: drawbacks(Condition::Suspect),
         }
@@ -117,7 +122,7 @@ impl Fitness {
 
     /// Orders the candidates of an election, the best first.
     pub(super) fn rank(self) -> impl Ord {
-        (self.disk.is_unfit(), self.awaits_keys, self.suspect)
+        (self.disk.is_unfit(), self.lacks_service, self.awaits_keys, self.suspect)
     }
 
     /// Why this leader hands over to the candidate, if it does.
@@ -126,7 +131,8 @@ impl Fitness {
             return Some(HandoverReason::Disk);
         }
         let (own, other) = (self.failed, candidate.suspect);
-        let turns_clients_away = candidate.awaits_keys && !self.awaits_keys;
+        let turns_clients_away = (candidate.awaits_keys && !self.awaits_keys)
+            || (candidate.lacks_service && !self.lacks_service);
         if candidate.disk.is_unfit() || turns_clients_away || !other.serves_as_well_as(own) {
             None
         } else if own.is_unreadable && !other.is_unreadable {
@@ -142,6 +148,7 @@ impl Fitness {
     pub(super) fn may_replace(self, leader: Self) -> bool {
         !self.disk.is_unfit()
             && !self.awaits_keys
+            && self.lacks_service <= leader.lacks_service
             && self.suspect.serves_as_well_as(leader.failed)
             && self.suspect.has_wrong_clock <= leader.failed.has_wrong_clock
     }

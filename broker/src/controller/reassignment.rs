@@ -95,21 +95,9 @@ pub fn reassigned_state(
 
 /// The write of a topic's assignment; partitions that are not in `placed` keep theirs.
 pub(crate) fn assignment_op(topic: &TopicImage, placed: &[(i32, PartitionAssignment)]) -> Op {
-    let present = topic.partitions.iter().map(|partition| PartitionAssignment {
-        replicas: partition.replicas.clone(),
-        adding: partition.adding.clone(),
-        removing: partition.removing.clone(),
-    });
-    let mut partitions: Vec<PartitionAssignment> = present.collect();
-    for (number, assignment) in placed {
-        let index = usize::try_from(*number).unwrap_or(usize::MAX);
-        if let Some(partition) = partitions.get_mut(index) {
-            partition.clone_from(assignment);
-        }
-    }
     Op::SetData {
         path: TopicAssignment::path(&topic.name),
-        data: TopicAssignment { topic_id: topic.id, partitions }.encode(),
+        data: topic.assignment_with(placed).encode(),
         version: Some(topic.node_version),
     }
 }

@@ -18,7 +18,9 @@ use std::time::Duration;
 
 use ottla_common::tasks;
 use ottla_protocol::ErrorCode;
-use ottla_protocol::additions::{EXPENDABLE_BYTES_TAG, SPARE_BYTES_TAG, tagged_field};
+use ottla_protocol::additions::{
+    EXPENDABLE_BYTES_TAG, FLOOR_TAG, INODES_TAG, RECLAIMABLE_BYTES_TAG, tagged_field,
+};
 use ottla_protocol::messages::describe_log_dirs::request::DescribableLogDirTopic;
 use ottla_protocol::messages::describe_log_dirs::response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
@@ -26,11 +28,14 @@ use ottla_protocol::messages::describe_log_dirs::response::{
 use ottla_protocol::messages::describe_log_dirs::{
     DescribeLogDirsRequest, DescribeLogDirsResponse,
 };
+use ottla_protocol::wire::UnknownTaggedField;
 use ottla_storage::dir::log_dirs::LogDir;
+use ottla_storage::disk::usage::VolumeUsage;
 use ottla_storage::log::Log;
 
 use super::shared::authorization::{Operation, Resource};
 use super::shared::context::Context;
+use crate::retention::space::DirSpace;
 
 /// How long the controller's request waits for logs that are being discarded. It would take their
 /// bytes for other files, and move further replicas off a full disk.
@@ -77,21 +82,26 @@ fn describe_all(context: &Context, request: &DescribeLogDirsRequest) -> Describe
         if is_for_broker { manager.logs_between_discards(DISCARD_TIMEOUT) } else { manager.logs() };
     let results = manager.dirs().iter().map(|dir| {
         let is_here = |log: &&Arc<Log>| log.dir().path() == dir.path() && is_asked(log);
-        let current = logs.iter().filter(is_here).map(|log| (log, describe_log(log)));
+        let current = logs.iter().filter(is_here).map(|log| {
+            let evictable = is_for_broker.then(|| evictable_field(context, log)).flatten();
+            let unknown_tagged_fields = Vec::from_iter(evictable);
+            (log, DescribeLogDirsPartition { unknown_tagged_fields, ..describe_log(log) })
+        });
         let futures = futures.iter().filter(is_here).map(|log| {
             let of = manager.any_log(log.topic_partition());
             (log, describe_future(log, of.as_deref()))
         });
-        // Before the volume, so that bytes that are freed meanwhile do not count as used.
-        let spare = is_for_broker.then(|| manager.reclaimable_bytes(dir).to_be_bytes());
-        let mut described = describe(dir, current.chain(futures));
-        let spare = spare.map(|bytes| tagged_field(SPARE_BYTES_TAG, &bytes));
-        described.unknown_tagged_fields.extend(spare);
-        if is_for_broker {
-            let bytes = context.parts.retention.expendable_bytes(dir.path()).to_be_bytes();
-            described.unknown_tagged_fields.push(tagged_field(EXPENDABLE_BYTES_TAG, &bytes));
+        if !is_for_broker {
+            return describe(dir, || dir.volume_usage_unless_stalled(), current.chain(futures));
         }
-        described
+        let space =
+            dir.offline_reason().is_none().then(|| context.parts.retention.space(dir)).flatten();
+        let volume = || space.map(|space| space.volume);
+        let unknown_tagged_fields = space.map(space_fields).unwrap_or_default();
+        DescribeLogDirsResult {
+            unknown_tagged_fields,
+            ..describe(dir, volume, current.chain(futures))
+        }
     });
     let effective = context.parts.dynamic.at(&context.image);
     let missing = manager.missing_dirs().iter().map(|(path, _)| DescribeLogDirsResult {
@@ -102,6 +112,24 @@ fn describe_all(context: &Context, request: &DescribeLogDirsRequest) -> Describe
     });
     let results = results.chain(missing).collect();
     DescribeLogDirsResponse { results, ..DescribeLogDirsResponse::default() }
+}
+
+fn space_fields(space: DirSpace) -> Vec<UnknownTaggedField> {
+    let field = |tag, number: u64| tagged_field(tag, &number.to_be_bytes());
+    let mut fields = vec![
+        field(RECLAIMABLE_BYTES_TAG, space.reclaimable_bytes),
+        field(EXPENDABLE_BYTES_TAG, space.expendable_bytes),
+    ];
+    fields.extend(space.has_floor.then(|| tagged_field(FLOOR_TAG, &[])));
+    fields.extend(space.volume.inodes.map(|inodes| field(INODES_TAG, inodes.used_percent())));
+    fields
+}
+
+fn evictable_field(context: &Context, log: &Log) -> Option<UnknownTaggedField> {
+    let name = log.topic_partition();
+    let partition = context.parts.replicas.partition(&name.topic, name.partition).ok()?;
+    let bytes = partition.log().retention().evictable_bytes();
+    (bytes > 0).then(|| tagged_field(RECLAIMABLE_BYTES_TAG, &bytes.to_be_bytes()))
 }
 
 fn asked_partitions(topics: &[DescribableLogDirTopic]) -> BTreeSet<(&str, i32)> {
@@ -131,6 +159,7 @@ fn describe_future(future: &Log, of: Option<&Log>) -> DescribeLogDirsPartition {
 
 fn describe<'a>(
     dir: &LogDir,
+    volume: impl FnOnce() -> Option<VolumeUsage>,
     logs: impl Iterator<Item = (&'a Arc<Log>, DescribeLogDirsPartition)>,
 ) -> DescribeLogDirsResult {
     let result = DescribeLogDirsResult {
@@ -146,7 +175,7 @@ fn describe<'a>(
     for (log, described) in logs {
         topics.entry(&log.topic_partition().topic).or_default().push(described);
     }
-    let volume = dir.volume_bytes_unless_stalled();
+    let volume = volume();
     let size = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
     let topics = topics.into_iter().map(|(name, mut partitions)| {
         partitions.sort_by_key(|partition| partition.partition_index);
@@ -154,8 +183,8 @@ fn describe<'a>(
     });
     DescribeLogDirsResult {
         topics: topics.collect(),
-        total_bytes: volume.map_or(-1, |(total, _)| size(total)),
-        usable_bytes: volume.map_or(-1, |(_, usable)| size(usable)),
+        total_bytes: volume.map_or(-1, |volume| size(volume.total_bytes)),
+        usable_bytes: volume.map_or(-1, |volume| size(volume.free_bytes)),
         ..result
     }
 }

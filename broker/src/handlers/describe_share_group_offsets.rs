@@ -11,8 +11,6 @@
 //!
 //! Missing: nothing.
 
-mod ends;
-
 use std::collections::{BTreeSet, HashMap};
 
 use ottla_common::types::TopicId;
@@ -34,7 +32,9 @@ use ottla_protocol::messages::describe_share_group_offsets::{
 use super::shared::authorization::{Operation, Resource};
 use super::shared::context::Context;
 use super::shared::dedup::keep_first;
+use super::shared::leader_offsets::leader_offsets;
 use super::shared::share_groups::code_and_message;
+use crate::replication::outcome::LATEST;
 use crate::share::state_client::StateSummary;
 
 const LAG_FROM: i16 = 1;
@@ -85,7 +85,7 @@ async fn describe(
     let summaries = context.parts.share.state.summarize(group_id, &existing).await;
     // After the summaries, so that no end is older than its start.
     let ends = match context.version() >= LAG_FROM {
-        true => ends::end_offsets(context, &existing).await,
+        true => leader_offsets(context, LATEST, &existing).await,
         false => HashMap::new(),
     };
     let summaries: HashMap<_, _> = existing.into_iter().zip(summaries).collect();

@@ -2,7 +2,8 @@
 //!
 //! Behaviour:
 //! - Returns the committed offsets of groups; without topics, all of them. A partition without an
-//!   offset has offset -1 and no error.
+//!   offset has offset -1 and no error, except for some groups in `retention.groups`
+//!   (`named_groups`).
 //! - With `require_stable`, an offset that an open transaction may change is
 //!   UNSTABLE_OFFSET_COMMIT, also if the transaction's offset is not committed by the replicas yet.
 //! - A member of a consumer group must send its current epoch: STALE_MEMBER_EPOCH otherwise.
@@ -16,8 +17,11 @@
 //!
 //! Missing: nothing.
 
+mod named_groups;
+
 use std::sync::Arc;
 
+use ottla_common::types::TopicId;
 use ottla_groups::shard::{FetchedOffset, GroupShard};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::offset_fetch::request::{
@@ -29,10 +33,11 @@ use ottla_protocol::messages::offset_fetch::response::{
 };
 use ottla_protocol::messages::offset_fetch::{OffsetFetchRequest, OffsetFetchResponse};
 
+use self::named_groups::Unread;
 use super::shared::authorization::{Operation, Resource};
 use super::shared::context::Context;
 use super::shared::dedup::{keep_first, keep_first_partitions};
-use super::shared::groups::{Pending, reply_when_all};
+use super::shared::groups::{Pending, wait_for_all};
 use crate::network::{Close, Reply};
 
 /// The first version with an error for the whole group, in the format for a single group.
@@ -53,12 +58,16 @@ pub(crate) fn handle(context: Context, request: OffsetFetchRequest) -> Result<Re
             ((topic.name.clone(), topic.topic_id), &mut topic.partition_indexes)
         });
     }
+    let mut unread = Vec::new();
     let looking = groups.into_iter().map(|group| {
-        let pending = look(&context, &group, require_stable);
+        let pending = look(&context, &group, require_stable, &mut unread);
         (group, pending)
     });
     let looking: Vec<_> = looking.collect();
-    reply_when_all(&context, looking, move |seen| {
+    let answer = context.answer();
+    let context = (!unread.is_empty()).then_some(context);
+    Ok(Reply::Later(Box::pin(async move {
+        let seen = wait_for_all(looking).await;
         let groups = seen.into_iter().map(|(group, result)| match result.and_then(|seen| seen) {
             Ok(topics) => OffsetFetchResponseGroup {
                 group_id: group.group_id,
@@ -67,12 +76,15 @@ pub(crate) fn handle(context: Context, request: OffsetFetchRequest) -> Result<Re
             },
             Err(error) => refused(group, error, version),
         });
-        let groups: Vec<OffsetFetchResponseGroup> = groups.collect();
-        match version {
+        let mut groups: Vec<OffsetFetchResponseGroup> = groups.collect();
+        if let Some(context) = context {
+            named_groups::fill(&context, &unread, &mut groups).await;
+        }
+        answer.encode(match version {
             BATCHES_FROM.. => OffsetFetchResponse { groups, ..OffsetFetchResponse::default() },
             _ => groups.into_iter().next().map(flat).unwrap_or_default(),
-        }
-    })
+        })
+    })))
 }
 
 /// Converts a request in the format for a single group.
@@ -95,6 +107,7 @@ fn look(
     context: &Context,
     group: &OffsetFetchRequestGroup,
     require_stable: bool,
+    unread: &mut Vec<Unread>,
 ) -> Pending<Result<Vec<OffsetFetchResponseTopics>, ErrorCode>> {
     if !context.is_authorized(Operation::Describe, Resource::Group(&group.group_id)) {
         return Err(ErrorCode::GroupAuthorizationFailed);
@@ -105,6 +118,10 @@ fn look(
         Ok(match &group.topics {
             Some(topics) => {
                 let mut found: Vec<_> = topics.iter().map(|it| seen.asked_topic(it)).collect();
+                unread.extend(found.iter().filter_map(|topic| {
+                    let name = seen.name_of(&topic.name, topic.topic_id)?;
+                    Unread::of(context, shard, &group.group_id, name, topic)
+                }));
                 // As in Kafka, those that are refused as a whole come last.
                 found.sort_by_key(is_refused);
                 found
@@ -132,13 +149,16 @@ struct Seen<'a> {
 }
 
 impl Seen<'_> {
-    fn asked_topic(&self, asked: &OffsetFetchRequestTopics) -> OffsetFetchResponseTopics {
-        let by_id = self.context.version() >= TOPIC_IDS_FROM;
-        let name = if by_id {
-            self.context.image.topic_by_id(asked.topic_id).map(|topic| &*topic.name)
+    fn name_of<'a>(&'a self, name: &'a str, topic_id: TopicId) -> Option<&'a str> {
+        if self.context.version() >= TOPIC_IDS_FROM {
+            self.context.image.topic_by_id(topic_id).map(|topic| &*topic.name)
         } else {
-            Some(asked.name.as_str())
-        };
+            Some(name)
+        }
+    }
+
+    fn asked_topic(&self, asked: &OffsetFetchRequestTopics) -> OffsetFetchResponseTopics {
+        let name = self.name_of(&asked.name, asked.topic_id);
         let error = match name {
             None => Some(ErrorCode::UnknownTopicId),
             Some(name) if !self.may_see(name) => Some(ErrorCode::TopicAuthorizationFailed),

@@ -9,6 +9,7 @@ pub(crate) mod dedup;
 pub(crate) mod delegation_tokens;
 pub(crate) mod faults;
 pub(crate) mod groups;
+pub(crate) mod leader_offsets;
 pub(crate) mod noting;
 pub(crate) mod share_groups;
 pub(crate) mod share_requests;

@@ -10,29 +10,20 @@ use prometheus_client::metrics::MetricType;
 
 use crate::handlers::shared::context::Parts;
 use crate::metrics::ErrorCount;
+use crate::retention::space::DirSpace;
 
 #[derive(Debug)]
 pub(crate) struct UsageFigures {
     topics: BTreeMap<String, Traffic>,
     errors: Vec<ErrorCount>,
-    disks: Vec<DiskFigures>,
-}
-
-#[derive(Debug)]
-struct DiskFigures {
-    dir: String,
-    size_bytes: u64,
-    free_bytes: u64,
-    expendable_bytes: u64,
+    /// By log directory.
+    disks: Vec<(String, DirSpace)>,
 }
 
 impl UsageFigures {
     pub(crate) fn of(parts: &Parts) -> Self {
         let disks = parts.replicas.logs().dirs().iter().filter_map(|dir| {
-            let (size_bytes, free_bytes) = dir.volume_bytes()?;
-            let expendable_bytes = parts.retention.expendable_bytes(dir.path());
-            let dir = dir.path().display().to_string();
-            Some(DiskFigures { dir, size_bytes, free_bytes, expendable_bytes })
+            Some((dir.path().display().to_string(), parts.retention.space(dir)?))
         });
         let metrics = &parts.metrics;
         Self { topics: metrics.topics.all(), errors: metrics.errors(), disks: disks.collect() }
@@ -59,19 +50,32 @@ impl UsageFigures {
             let labels = [("api", api.name()), ("error", error.name())];
             family.encode_family(&labels)?.encode_counter::<NoLabelSet, _, u64>(count, None)?;
         }
-        type DiskFigure = fn(&DiskFigures) -> u64;
-        let by_dir: [(&str, &str, DiskFigure); 3] = [
-            ("disk_size_bytes", "Size of the log directory's file system", |d| d.size_bytes),
-            ("disk_free_bytes", "Free space for the log directory", |d| d.free_bytes),
+        type DiskFigure = fn(&DirSpace) -> Option<u64>;
+        let by_dir: [(&str, &str, DiskFigure); 6] = [
+            ("disk_size_bytes", "Size of the log directory's file system", |d| {
+                Some(d.volume.total_bytes)
+            }),
+            ("disk_free_bytes", "Free space for the log directory", |d| Some(d.volume.free_bytes)),
+            ("disk_reclaimable_bytes", "Used bytes that a short disk frees without a loss", |d| {
+                Some(d.reclaimable_bytes)
+            }),
             ("disk_expendable_bytes", "Bytes that retention.min.ms lets a short disk free", |d| {
-                d.expendable_bytes
+                Some(d.expendable_bytes)
+            }),
+            ("disk_inodes", "Inodes of the log directory's file system, if it has a limit", |d| {
+                Some(d.volume.inodes?.total)
+            }),
+            ("disk_free_inodes", "Free inodes for the log directory", |d| {
+                Some(d.volume.inodes?.free)
             }),
         ];
         for (name, help, figure) in by_dir {
             let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
-            for disk in &self.disks {
-                let labels = [("dir", disk.dir.as_str())];
-                family.encode_family(&labels)?.encode_gauge(&(figure(disk) as f64))?;
+            for (dir, space) in &self.disks {
+                let (labels, Some(value)) = ([("dir", dir.as_str())], figure(space)) else {
+                    continue;
+                };
+                family.encode_family(&labels)?.encode_gauge(&(value as f64))?;
             }
         }
         Ok(())

@@ -67,6 +67,12 @@ impl Mover {
         }
     }
 
+    /// # Errors
+    /// NOT_CONTROLLER on other brokers.
+    pub(crate) fn status(&self) -> Result<MoveReply, AdminError> {
+        self.with_status(MoveReply::default())
+    }
+
     fn with_status(&self, reply: MoveReply) -> Result<MoveReply, AdminError> {
         let image = self.store.image_as_controller()?;
         let (plans, progress) = (plans_of(&image), self.progress.lock().clone());

@@ -13,9 +13,14 @@ use ottla_metadata::image::{MetadataImage, PartitionImage, TopicImage};
 use ottla_moves::survey::{
     Availability, Disk, MeasuredLog, MoveLimits, Survey, SurveyedBroker, SurveyedPartition,
 };
-use ottla_protocol::additions::{EXPENDABLE_BYTES_TAG, SPARE_BYTES_TAG, array_of};
+use ottla_protocol::additions::{
+    EXPENDABLE_BYTES_TAG, FLOOR_TAG, INODES_TAG, RECLAIMABLE_BYTES_TAG, array_of, data_of,
+};
 use ottla_protocol::messages::describe_log_dirs::DescribeLogDirsRequest;
-use ottla_protocol::messages::describe_log_dirs::response::DescribeLogDirsResult;
+use ottla_protocol::messages::describe_log_dirs::response::{
+    DescribeLogDirsPartition, DescribeLogDirsResult,
+};
+use ottla_protocol::wire::UnknownTaggedField;
 use tokio::time::timeout;
 
 use crate::admin::{AdminError, ClusterAdmin};
@@ -26,6 +31,9 @@ use crate::peers::Peers;
 
 /// A broker that takes longer gets no replicas in this round.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A service that a broker may lack for a moment after each start.
+const OAUTH_KEYS: &str = "the OAuth provider's keys";
 
 /// The log directories of the brokers that have answered.
 type Answers = BTreeMap<BrokerId, Vec<DescribeLogDirsResult>>;
@@ -61,7 +69,19 @@ impl Surveyor {
             };
             let (rack, is_cordoned) = (registered.rack.clone(), image.is_cordoned(id));
             let disks = dirs.into_iter().flatten().map(disk).collect();
-            brokers.insert(id, SurveyedBroker { rack, availability, is_cordoned, disks });
+            let mut services = image.services_of(registered);
+            services.extend((!registered.awaits_keys).then(|| OAUTH_KEYS.to_owned()));
+            let broker = SurveyedBroker {
+                rack,
+                availability,
+                is_cordoned,
+                disks,
+                epoch: Some(registered.broker_epoch),
+                services,
+                lacked_service: image.lacked_services.get(&id).cloned(),
+                crash_loop: None,
+            };
+            brokers.insert(id, broker);
         }
         let config = &self.dynamic.at(image).config;
         let limits = MoveLimits {
@@ -78,19 +98,31 @@ impl Surveyor {
     }
 }
 
+fn number(fields: &[UnknownTaggedField], tag: u32) -> i64 {
+    array_of(fields, tag).map_or(0, i64::from_be_bytes).max(0)
+}
+
 /// A volume of unknown size has no room.
 fn disk(dir: &DescribeLogDirsResult) -> Disk {
-    let bytes = |tag| array_of(&dir.unknown_tagged_fields, tag).map_or(0, i64::from_be_bytes);
+    let (fields, total_bytes) = (&dir.unknown_tagged_fields, dir.total_bytes.max(0));
+    let free_bytes = dir.usable_bytes.saturating_add(number(fields, RECLAIMABLE_BYTES_TAG));
+    let expendable_bytes = number(fields, EXPENDABLE_BYTES_TAG).min(total_bytes);
     let logs = dir.topics.iter().flat_map(|topic| &topic.partitions);
-    let total_bytes = dir.total_bytes.max(0);
     Disk {
         log_dir: dir.log_dir.to_string(),
         total_bytes,
-        free_bytes: dir.usable_bytes.saturating_add(bytes(SPARE_BYTES_TAG)).clamp(0, total_bytes),
-        expendable_bytes: bytes(EXPENDABLE_BYTES_TAG).clamp(0, total_bytes),
-        log_bytes: logs.map(|log| log.partition_size).sum(),
+        free_bytes: free_bytes.clamp(0, total_bytes),
+        inodes_used_percent: number(fields, INODES_TAG).min(100),
+        expendable_bytes,
+        // Version 0.3 sends only the bytes.
+        has_floor: data_of(fields, FLOOR_TAG).is_some() || expendable_bytes > 0,
+        log_bytes: logs.map(|log| log.partition_size - evictable_bytes(log)).sum(),
         is_cordoned: dir.is_cordoned,
     }
+}
+
+fn evictable_bytes(log: &DescribeLogDirsPartition) -> i64 {
+    number(&log.unknown_tagged_fields, RECLAIMABLE_BYTES_TAG).min(log.partition_size)
 }
 
 fn partitions(image: &MetadataImage, answers: &Answers) -> Vec<SurveyedPartition> {
@@ -117,7 +149,12 @@ fn partitions(image: &MetadataImage, answers: &Answers) -> Vec<SurveyedPartition
                 if partition.complete.contains(&broker) {
                     partition.bytes = partition.bytes.max(Some(bytes));
                 }
-                partition.logs.push(MeasuredLog { broker, disk, bytes });
+                partition.logs.push(MeasuredLog {
+                    broker,
+                    disk,
+                    bytes,
+                    evictable_bytes: evictable_bytes(log),
+                });
             }
         }
     }

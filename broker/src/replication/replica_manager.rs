@@ -216,6 +216,15 @@ impl ReplicaManager {
         all
     }
 
+    /// Whether a plan of the controller is moving this replica here, and it is not in sync yet.
+    pub(crate) fn is_planned_copy(&self, partition: &Partition) -> bool {
+        let (image, number) = (self.image.load(), partition.topic_partition().partition);
+        image.topic_by_id(partition.topic_id()).is_some_and(|topic| {
+            image.planned_move(topic, number).is_some_and(|moved| moved.to == self.broker_id)
+                && topic.partition(number).is_some_and(|it| !it.isr.contains(&self.broker_id))
+        })
+    }
+
     /// Partitions with a replica that should join the ISR.
     pub(crate) fn candidates(&self) -> &Candidates {
         &self.candidates

@@ -75,6 +75,10 @@ impl LogFigures {
     pub fn size_bytes(&self) -> u64 {
         self.log.size_bytes()
     }
+
+    pub(crate) fn segment_count(&self) -> usize {
+        self.log.segment_count()
+    }
 }
 
 impl UnifiedLog {

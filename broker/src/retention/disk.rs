@@ -1,6 +1,9 @@
 //! Keeps room in one log directory that has topics with `retention.min.ms`. When its disk is short,
 //! it frees what is deleted or expired, then tiered segments and the trash, and only then asks
 //! the leaders to delete early.
+//!
+//! A disk can also be short of inodes. All its figures are then those of the inodes, each counted
+//! as its share of the disk's bytes.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -13,11 +16,13 @@ use ottla_retention::disk::DiskUsage;
 use ottla_retention::limits::SHORT_PERCENT;
 use ottla_retention::relief::{Candidates, Relief, Survey, oldest_first};
 use ottla_storage::dir::log_dirs::LogDir;
+use ottla_storage::disk::usage::VolumeUsage;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
 use super::early::{ReliefRequest, WantedStart};
 use super::leaders::Leaders;
+use super::space::{evictable_bytes, is_in};
 use super::{RetentionWatch, id_of, on_thread};
 use crate::peers::Peers;
 use crate::replication::partition::Partition;
@@ -33,6 +38,9 @@ const AFTERMATH_MS: u64 = 5_000;
 
 /// A disk that is short for this long is reported.
 const REPORTED_AFTER_MS: u64 = 10_000;
+
+/// The records, and two indexes.
+const FILES_PER_SEGMENT: u64 = 3;
 
 type Requests = HashMap<BrokerId, ReliefRequest>;
 
@@ -83,6 +91,8 @@ struct State {
     shortage: Option<(u64, Survey)>,
     /// The lowest [`Survey::other_bytes`] since the journal was emptied.
     other_bytes_min: Option<i128>,
+    /// Set while the disk is short of inodes only.
+    counted_inodes: Option<VolumeUsage>,
 }
 
 /// The replica to which some [`Candidates`] belong.
@@ -102,6 +112,7 @@ impl Disk {
             return None;
         }
         let now_ms = monotonic_ms();
+        self.choose_unit()?;
         if self.usage()?.is_short() {
             self.state.frees_until_ms = now_ms + AFTERMATH_MS;
         } else if now_ms >= self.state.frees_until_ms {
@@ -109,7 +120,7 @@ impl Disk {
             return None;
         }
         // Before the logs are listed, so that one which moves to the trash does not count twice.
-        let trash_bytes = self.dir.trash().size_bytes();
+        let trash_bytes = self.weight(0, self.dir.trash().size_bytes());
         let mut all = self.replicas.all();
         all.retain(|partition| self.has(partition));
         for partition in &all {
@@ -150,7 +161,30 @@ impl Disk {
     }
 
     fn has(&self, partition: &Partition) -> bool {
-        Arc::ptr_eq(&partition.log().figures().dir, &self.dir)
+        is_in(partition, &self.dir)
+    }
+
+    /// Counts whichever is short, bytes or inodes. Bytes come first.
+    fn choose_unit(&mut self) -> Option<()> {
+        let volume = self.dir.volume_usage()?;
+        let is_short = |free_bytes| self.usage_with(volume, free_bytes).is_short();
+        let counts_inodes = match (is_short(volume.free_bytes), volume.free_inodes_as_bytes()) {
+            (false, Some(free_bytes)) => {
+                is_short(free_bytes) || self.state.counted_inodes.is_some()
+            }
+            _ => false,
+        };
+        if counts_inodes != self.state.counted_inodes.is_some() {
+            self.state = State::default();
+        }
+        self.state.counted_inodes = counts_inodes.then_some(volume);
+        Some(())
+    }
+
+    /// What this many segments of this size weigh.
+    fn weight(&self, segments: usize, bytes: u64) -> u64 {
+        let files = segments as u64 * FILES_PER_SEGMENT;
+        self.state.counted_inodes.and_then(|volume| volume.inodes_as_bytes(files)).unwrap_or(bytes)
     }
 
     fn note_room(&mut self) {
@@ -159,14 +193,22 @@ impl Disk {
     }
 
     fn usage(&self) -> Option<DiskUsage> {
-        let (total_bytes, free_bytes) = self.dir.volume_bytes()?;
-        let usage = DiskUsage { broker: self.broker_id.0, total_bytes, free_bytes };
-        Some(usage.after_freeing(self.replicas.logs().deleted_log_bytes(&self.dir)))
+        let volume = self.dir.volume_usage()?;
+        if self.state.counted_inodes.is_some() {
+            return Some(self.usage_with(volume, volume.free_inodes_as_bytes()?));
+        }
+        let deleted_bytes = self.replicas.logs().deleted_log_bytes(&self.dir);
+        Some(self.usage_with(volume, volume.free_bytes).after_freeing(deleted_bytes))
+    }
+
+    fn usage_with(&self, volume: VolumeUsage, free_bytes: u64) -> DiskUsage {
+        DiskUsage { broker: self.broker_id.0, total_bytes: volume.total_bytes, free_bytes }
     }
 
     fn candidates(&self, partition: &Arc<Partition>) -> Option<(Source, Candidates)> {
         let leader = partition.elected().leader?;
-        let spans = partition.log().retention().expendable(leader == self.broker_id);
+        let mut spans = partition.log().retention().expendable(leader == self.broker_id);
+        spans.iter_mut().for_each(|span| span.bytes = self.weight(1, span.bytes));
         let is_overdue = self.leaders.is_overdue(leader, partition);
         Some((Source { partition: partition.clone(), leader }, Candidates { spans, is_overdue }))
     }
@@ -178,17 +220,32 @@ impl Disk {
         candidates: &[Candidates],
         trash_bytes: u64,
     ) -> Option<Survey> {
-        let size = |partition: &Arc<Partition>| partition.log().figures().size_bytes();
+        let size = |partition: &Arc<Partition>| {
+            let figures = partition.log().figures();
+            self.weight(figures.segment_count(), figures.size_bytes())
+        };
         let mut arriving = self.replicas.logs().futures();
         arriving.retain(|log| Arc::ptr_eq(log.dir(), &self.dir));
-        let log_bytes =
-            all.iter().map(size).chain(arriving.iter().map(|log| log.size_bytes())).sum();
-        let tiered_bytes = all.iter().filter(|partition| is_evictable(partition)).map(size).sum();
+        let arriving =
+            arriving.iter().map(|log| self.weight(log.segment_count(), log.size_bytes()));
+        let log_bytes = all.iter().map(size).chain(arriving).sum();
+        let (copies, kept): (Vec<_>, Vec<_>) =
+            all.iter().cloned().partition(|partition| self.replicas.is_planned_copy(partition));
+        let uploaded_bytes = self.weight(0, evictable_bytes(&kept));
+        let reclaimable_bytes = uploaded_bytes + copies.iter().map(size).sum::<u64>();
+        let tiered_bytes: u64 = kept.iter().filter(|it| is_evictable(it)).map(size).sum();
+        let tiered_bytes = tiered_bytes.saturating_sub(uploaded_bytes);
         let expendable_bytes =
             candidates.iter().flat_map(|log| &log.spans).map(|span| span.bytes).sum();
         self.replicas.logs().free_deleted_segments(&self.dir);
-        let mut survey =
-            Survey { disk: self.usage()?, log_bytes, trash_bytes, tiered_bytes, expendable_bytes };
+        let mut survey = Survey {
+            disk: self.usage()?,
+            log_bytes,
+            trash_bytes,
+            reclaimable_bytes,
+            tiered_bytes,
+            expendable_bytes,
+        };
         // The journal keeps recent segments open, with their space. Emptying it costs syncs.
         let tolerance = i128::from(survey.disk.total_bytes / 100);
         let lowest =
@@ -211,17 +268,22 @@ impl Disk {
         let (_, survey) = self.state.shortage.filter(is_lasting)?;
         let (dir, percent) = (self.dir.path().display(), survey.disk.used_percent());
         let cause = if self.state.relief.is_insufficient() {
-            let size = size_text(survey.expendable_bytes as f64);
+            let size = match self.state.counted_inodes {
+                Some(_) => "a few segments".to_owned(),
+                None => size_text(survey.expendable_bytes as f64),
+            };
             format!(
                 "only {size} may go early. The rest is younger, belongs to other topics or \
                  applications, or is needed by a group in retention.groups"
             )
         } else {
-            "it waits for leaders to delete, or for uploads to the bucket".to_owned()
+            "it waits for leaders to delete, for uploads to the bucket, or for a move to be reverted"
+                .to_owned()
         };
+        let unit = if self.state.counted_inodes.is_some() { " (counting inodes)" } else { "" };
         Some(format!(
-            "the disk of {dir} is {percent}% full, and retention.min.ms has not brought it below \
-             {SHORT_PERCENT}%: {cause}"
+            "the disk of {dir} is {percent}% full{unit}, and retention.min.ms has not brought it \
+             below {SHORT_PERCENT}%: {cause}"
         ))
     }
 }

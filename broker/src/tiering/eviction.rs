@@ -1,6 +1,8 @@
 //! Removes from a disk the segments of tiered topics that the bucket has: by the local retention,
-//! and all of them when the disk is nearly full. Leaders and followers do that alike.
+//! and all of them when the disk is nearly full or a move needs the room. Leaders and followers do
+//! that alike.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,6 +10,7 @@ use ottla_bucket::error::BucketError;
 use ottla_bucket::verify::check_present;
 use ottla_common::{panics, tasks};
 use ottla_retention::choice::RetentionLimits;
+use ottla_retention::limits::TARGET_PERCENT;
 use ottla_storage::dir::log_dirs::LogDir;
 
 use super::service::Service;
@@ -20,18 +23,34 @@ const URGENT_BYTES_MIN: u64 = 1 << 20;
 
 /// What a disk can take before it is nearly full. Waits for the disk.
 pub(super) fn spare_bytes(dir: &LogDir) -> Option<u64> {
-    let (total, free) = dir.volume_bytes()?;
+    let (total, free) = dir.scarcest_bytes()?;
     Some(free.saturating_sub(FREE_BYTES_MIN.min(total / 10)))
+}
+
+/// The controller counts evictable segments as room for a move, so they go before it arrives.
+fn is_needed_for_moves(service: &Service, dir: &LogDir) -> bool {
+    let image = service.pointers.image.load();
+    let config = &service.dynamic.at(&image).config;
+    let moves = image.move_plans.iter().flat_map(|plans| &plans.value.moves);
+    let here = moves.filter(|it| it.to == config.broker_id && dir.path() == Path::new(&it.log_dir));
+    let incoming: u64 = here.map(|moved| moved.bytes.unsigned_abs()).sum();
+    let free_percent = 100 - config.cluster_moves_disk_max_percent.min(TARGET_PERCENT);
+    incoming > 0
+        && dir
+            .scarcest_bytes()
+            .is_some_and(|(total, free)| free < incoming + total / 100 * free_percent)
 }
 
 /// A task of its own, since a disk may hang.
 pub(super) async fn watch_disks(service: Arc<Service>) {
     loop {
-        let logs = service.replicas.logs().clone();
+        let shared = service.clone();
         let nearly_full = move || {
-            let all = logs.dirs().iter();
-            let full = all.filter(|dir| spare_bytes(dir) == Some(0));
-            full.map(|dir| dir.path().to_owned()).collect()
+            let logs = shared.replicas.logs();
+            let mut full = logs.dirs().to_vec();
+            full.retain(|dir| spare_bytes(dir) == Some(0) || is_needed_for_moves(&shared, dir));
+            full.iter().for_each(|dir| logs.free_deleted_segments(dir));
+            full.iter().map(|dir| dir.path().to_owned()).collect()
         };
         *service.nearly_full.lock() = tasks::spawn_blocking(nearly_full).await.unwrap_or_default();
         tokio::time::sleep(Duration::from_secs(1)).await;
@@ -72,6 +91,14 @@ pub(super) async fn evict(
     evict_before(service, partition, no_local_records(), end).await
 }
 
+pub(super) fn may_evict(service: &Service, partition: &Partition) -> bool {
+    partition.log().tiering().is_enabled
+        && !partition.log().config().cleanup_compact
+        && service.may_delete(partition)
+        && service.ownership().is_some()
+        && service.pointers.image.load().remote.brokers_without.is_empty()
+}
+
 fn no_local_records() -> RetentionLimits {
     RetentionLimits { max_bytes: Some(0), is_local: true, ..Default::default() }
 }
@@ -84,11 +111,7 @@ async fn evict_before(
     end_max: i64,
 ) -> Result<(), BucketError> {
     let start = partition.log().figures().offsets.start;
-    let may_evict = partition.log().tiering().is_enabled
-        && !partition.log().config().cleanup_compact
-        && service.may_delete(partition)
-        && service.ownership().is_some()
-        && service.pointers.image.load().remote.brokers_without.is_empty();
+    let may_evict = may_evict(service, partition);
     let pointer = partition.log().pointer().filter(|it| it.is_tiered && it.end_offset > start);
     let Some(name) = pointer.filter(|_| may_evict).and_then(|it| it.manifest.clone()) else {
         return Ok(());

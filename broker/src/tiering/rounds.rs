@@ -72,6 +72,9 @@ pub(super) async fn run(service: Arc<Service>, background: Shutdown) {
             jobs.insert(partition.log().key(), job.unwrap_or_else(|| Job::new(partition)));
         }
         for job in jobs.values() {
+            let can_evict = eviction::may_evict(&service, &job.partition)
+                && job.failures.lock()[Work::Uploads as usize].is_none();
+            job.partition.log().retention().set_can_evict(can_evict);
             if let Some(offset) =
                 job.partition.log().tier().take_requested_start().max(job.given_up_until())
             {

@@ -495,6 +495,10 @@ impl Log {
         self.segments.size_bytes()
     }
 
+    pub fn segment_count(&self) -> usize {
+        self.segments.load().len()
+    }
+
     pub fn latest_leader_epoch(&self) -> Option<i32> {
         self.epochs.latest()
     }

@@ -52,6 +52,8 @@ pub struct HistoryReport {
     pub faults: Vec<Fault>,
     /// Some of the followers of its leaders that are in sync, but far behind.
     pub backlogs: Vec<BacklogReport>,
+    /// From the controller: brokers that lack a service, and partitions in too few racks.
+    pub misplacements: Vec<String>,
     /// Why the broker cannot read the records that its replicas have only in the bucket.
     pub unreadable_bucket: Option<String>,
     /// Unless most clocks agree with the broker's: how far it is ahead of the others.
@@ -281,6 +283,11 @@ pub struct DirReport {
     /// How long syncs take, if they have been slow for a while.
     pub slow_sync_ms: Option<u64>,
     pub trash_bytes: u64,
+    /// The used bytes that go without a loss when the disk needs room.
+    pub reclaimable_bytes: u64,
+    /// `None` on file systems without a limit.
+    pub total_inodes: Option<u64>,
+    pub free_inodes: Option<u64>,
     /// Records older than their topics' `retention.min.ms`, which go if the disk runs short.
     pub expendable_bytes: u64,
     /// The net growth of its logs, and for how long that was measured.

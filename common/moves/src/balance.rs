@@ -37,7 +37,7 @@ pub fn plan(survey: &Survey, plans: &MovePlans) -> Result<Balance, String> {
     let loads = Loads::new(survey, &[]);
     let open = loads.brokers.iter().filter(|(_, load)| load.broker.takes_replicas());
     let targets = open.map(|(id, load)| {
-        let rooms = load.rooms(survey.limits.ceiling()).map(|(_, room)| room).collect();
+        let rooms = load.rooms(survey.ceiling()).map(|(_, room)| room).collect();
         Target { id: id.0, rack: load.broker.rack.clone(), rooms }
     });
     let targets: Vec<Target> = targets.collect();
@@ -57,6 +57,7 @@ pub fn plan(survey: &Survey, plans: &MovePlans) -> Result<Balance, String> {
         if broker.availability != Availability::Down {
             let share = BrokerShare { rack: broker.rack.clone(), ..BrokerShare::default() };
             balance.summary.brokers.insert(id.0, share);
+            balance.summary.cordoned.extend(broker.is_cordoned.then_some(*id));
         }
     }
     for (partition, after) in survey.partitions.iter().zip(planned.replicas) {
@@ -100,6 +101,12 @@ fn check_settled(survey: &Survey, plans: &MovePlans) -> Result<(), String> {
     }
     // The plan would take all replicas from such a broker.
     let mut open = survey.brokers.iter().filter(|(_, broker)| !broker.is_cordoned);
+    let lacking = open.clone().find_map(|(id, broker)| Some((id, broker.lacked_service.as_ref()?)));
+    if let Some((id, service)) = lacking {
+        return Err(format!(
+            "broker {id} lacks {service}; configure it like the others, or drain it"
+        ));
+    }
     open.try_for_each(|(id, broker)| match broker.availability {
         Availability::Up if broker.has_unknown_room() => {
             Err(format!("broker {id} has a disk that does not report its size"))
@@ -117,7 +124,7 @@ fn sized(survey: &Survey) -> Vec<SizedPartition> {
     let all = topics.flat_map(|(topic, partitions)| {
         partitions.iter().map(move |partition| SizedPartition {
             topic,
-            bytes: partition.bytes.unwrap_or(0),
+            bytes: partition.lasting_bytes().unwrap_or(0),
             replicas: partition.replicas.iter().map(|id| id.0).collect(),
         })
     });
@@ -197,7 +204,11 @@ pub(crate) fn enqueue<'a>(
                 obstacles.add(Obstacle::Unavailable(to), partition);
                 break;
             }
-            let Some(disk) = loads.reserve(to, partition, survey.limits.ceiling()) else {
+            if let Some(service) = survey.lacked_by(to, partition) {
+                obstacles.add(Obstacle::CannotServe(to, service.to_owned()), partition);
+                break;
+            }
+            let Some(disk) = loads.reserve(to, partition, survey.ceiling()) else {
                 obstacles.full.insert(to);
                 obstacles.add(Obstacle::NoRoom, partition);
                 break;

@@ -61,11 +61,18 @@ pub fn begin(survey: &Survey, before: &MovePlans, new: NewDrain) -> Result<Begun
         queue
     });
     for other in drained.into_iter().map(Goal::Drain) {
-        if without.of(other).obstacles.check(&loads).is_ok() {
-            with.of(other).obstacles.check(&loads)?;
+        if without.of(other).obstacles.check_brokers(&loads).is_ok() {
+            with.of(other).obstacles.check_brokers(&loads)?;
         }
     }
     plan.total = with.of(goal).work;
+    let obstacles = &with.of(goal).obstacles;
+    if obstacles.count_damaged() >= plan.total.partitions {
+        obstacles.check(&loads)?;
+    }
+    let damage = obstacles.check(&loads).err();
+    let damage =
+        damage.map(|text| format!("the drain moves the rest, but cannot end while {text}"));
     let has_work = plan.total.partitions > 0;
     if !has_work {
         (plans.plans, plans.moves) = (before.plans.clone(), before.moves.clone());
@@ -77,13 +84,15 @@ pub fn begin(survey: &Survey, before: &MovePlans, new: NewDrain) -> Result<Begun
         plans.insert(plan);
     }
     let losing = &with.of(goal).losing_rack;
-    let warning = (!losing.is_empty()).then(|| {
+    let lost_racks = (!losing.is_empty()).then(|| {
         format!(
-            "{} will be in fewer racks, since no other rack has a running broker for them; \"ottla \
-             cluster balance\" spreads them again once one has",
+            "{} will be in fewer racks, since no other rack has a running broker for them; healing \
+             or \"ottla cluster balance\" spreads them again once one has",
             names(losing)
         )
     });
+    let warning =
+        damage.into_iter().chain(lost_racks).reduce(|one, other| format!("{one}. Also, {other}"));
     Ok(BegunDrain { plans, warning })
 }
 
@@ -163,7 +172,7 @@ pub(crate) fn enqueue<'a>(
             remainder.add(partition, bytes);
             let vacancy = Vacancy { partition, from, staying: &staying, present: &present };
             if let Some(to) = drains.replacement(&vacancy, loads, &mut remainder.obstacles)
-                && let Some(disk) = loads.reserve(to, partition, survey.limits.ceiling())
+                && let Some(disk) = loads.reserve(to, partition, survey.ceiling())
             {
                 let is_shared = |id| {
                     survey.rack(id).is_some_and(|rack| {
@@ -247,12 +256,14 @@ impl Drains<'_> {
                 return None;
             }
         }
-        let ceiling = self.survey.limits.ceiling();
+        let ceiling = self.survey.ceiling();
         // A disk that ends just below the limit would have to be relieved next.
         let comfortable = Ceiling::strict(self.survey.limits.percent_below(FILL_MARGIN_PERCENT));
         let fits = |load: &BrokerLoad<'_>, ceiling| load.place_for(partition, ceiling).is_some();
+        let lacked = |id: &BrokerId| self.survey.lacked_by(*id, partition);
         let best = (candidates.iter())
             .filter(|(_, load)| load.broker.takes_replicas() && fits(load, ceiling))
+            .filter(|(id, _)| lacked(id).is_none())
             .min_by_key(|(id, load)| {
                 let shares_rack = (is_in(load, &used), is_in(load, &used_now));
                 let is_full = !fits(load, Ceiling::strict(ceiling.percent));
@@ -270,10 +281,16 @@ impl Drains<'_> {
                 Obstacle::NoSuccessor(None)
             }
             None if candidates.is_empty() => Obstacle::NoOtherBroker,
-            None => {
-                obstacles.full.extend(candidates.iter().map(|(id, _)| **id));
-                Obstacle::NoRoom
-            }
+            None => match candidates
+                .iter()
+                .find_map(|(id, load)| Some((**id, lacked(id).filter(|_| fits(load, ceiling))?)))
+            {
+                Some((id, service)) => Obstacle::CannotServe(id, service.to_owned()),
+                None => {
+                    obstacles.full.extend(candidates.iter().map(|(id, _)| **id));
+                    Obstacle::NoRoom
+                }
+            },
         };
         obstacles.add(obstacle, partition);
         None

@@ -1,13 +1,17 @@
 //! Decides which plans the controller makes by itself, and when it must make none.
 //!
-//! It replaces a broker that has been down for long (`absences`) as a drain would, takes replicas
-//! off a disk above the limit (`relief`), and gives a broker with few replicas its share (`fill`).
-//! Every round works out all three. One becomes a stored plan only when its first move can start.
+//! It replaces a broker that has been down for long (`absences`) or keeps restarting
+//! (`crash_loops`) as a drain would, takes replicas off a disk above the limit (`relief`), takes
+//! partitions into more racks (`spread`), and gives a broker with few replicas its share (`fill`).
+//! Every round works out all of these. One becomes a stored plan only when its first move can
+//! start.
 
 mod absences;
+mod crash_loops;
 mod fill;
 mod notes;
 mod relief;
+mod spread;
 #[cfg(test)]
 mod tests;
 
@@ -19,9 +23,11 @@ use ottla_common::quantities::duration_text;
 use ottla_common::types::BrokerId;
 
 use self::absences::Absences;
+pub use self::crash_loops::CrashLoops;
 use crate::drain;
 use crate::limits::CANCELLATION_PAUSE_MS;
 use crate::load::Loads;
+use crate::obstacles::names;
 use crate::queue::Queue;
 use crate::requests::{HealingCheck, Proposal};
 use crate::survey::{Availability, Survey};
@@ -46,6 +52,8 @@ pub struct Timers {
     counted_until: BTreeMap<BrokerId, u64>,
     /// Since when each broker could be filled.
     fillable_since: BTreeMap<BrokerId, u64>,
+    /// Since when some partition could span more racks.
+    crowded_since: Option<u64>,
 }
 
 /// Cancels a plan for an operator, so that healing does not make the same moves at once: it pauses
@@ -116,30 +124,43 @@ impl<'a> Healing<'a> {
             absences,
             is_active: is_on && !is_paused && suspension.is_none(),
             goals: running_goals(plans).into_iter().collect(),
-            timers: Timers { counted_until, fillable_since: BTreeMap::new() },
+            timers: Timers { counted_until, ..Timers::default() },
             check: HealingCheck { suspension, ..HealingCheck::default() },
         }
     }
 
     /// The brokers whose replicas are to be made again, unless an operator is draining them.
     pub(crate) fn replaced_brokers(&mut self, plans: &MovePlans) -> BTreeSet<BrokerId> {
+        let looping =
+            self.survey.brokers.iter().filter(|(id, broker)| {
+                broker.crash_loop.is_some() && self.survey.members.contains(id)
+            });
+        let mut troubled: BTreeSet<BrokerId> = looping.map(|(id, _)| *id).collect();
+        troubled.extend(&self.absences.brokers);
         let mut replaced = BTreeSet::new();
-        for &id in self.absences.brokers.difference(&drain::drained_brokers(plans)) {
+        for &id in troubled.difference(&drain::drained_brokers(plans)) {
             let absent_ms = plans.absent_ms.get(&id).copied().unwrap_or(0);
+            let crash_loop = self.survey.broker(id).crash_loop;
             let left_ms = self.input.config.replace_delay_ms.saturating_sub(absent_ms);
-            if left_ms == 0 || self.goals.contains(&Goal::Replace(id)) {
+            let left_ms = crash_loop.map_or(left_ms, |found| found.left_ms.min(left_ms));
+            let is_due = left_ms == 0 || self.goals.contains(&Goal::Replace(id));
+            let state = match crash_loop {
+                Some(found) => format!("keeps restarting ({} times so far)", found.starts),
+                None => "is down".to_owned(),
+            };
+            if is_due && self.absences.brokers.contains(&id) {
                 self.goals.insert(Goal::Replace(id));
                 replaced.insert(id);
+                self.check.notes.extend(crash_loop.map(|_| format!("broker {id} {state}")));
             } else if self.check.suspension.is_none() {
-                let left = duration_text(left_ms);
-                let note = format!("broker {id} is down, and is due for replacement in {left}");
-                self.check.notes.push(note);
+                let due = due_text(self.input.config, "replaced", left_ms);
+                self.check.notes.push(format!("broker {id} {state}, and {due}"));
             }
         }
         replaced
     }
 
-    /// Adds the moves that relieve disks, and then those that fill brokers.
+    /// Adds the moves that relieve disks, then those that gain racks, then those that fill brokers.
     pub(crate) fn enqueue(
         &mut self,
         plans: &MovePlans,
@@ -159,9 +180,30 @@ impl<'a> Healing<'a> {
         }
         queue.exclude(balance.iter().map(|planned| planned.partition));
         self.goals.extend(relief::enqueue(self.survey, plans, loads, queue));
+        self.enqueue_spreads(plans, loads, queue);
         self.enqueue_fills(plans, loads, queue);
         queue.put_reliefs_first();
         self.check.notes.extend(notes::of_brokers(self.survey, plans));
+    }
+
+    /// They have the delay of a filling: an operator may be adding the rest of a new rack.
+    fn enqueue_spreads(&mut self, plans: &MovePlans, loads: &mut Loads<'a>, queue: &mut Queue<'a>) {
+        let spreads = spread::Spreads::new(self.survey, plans, loads, queue);
+        if spreads.crowded.is_empty() {
+            return;
+        }
+        let HealingInput { config, monotonic_ms, timers, .. } = self.input;
+        let since_ms = timers.crowded_since.unwrap_or(*monotonic_ms);
+        self.timers.crowded_since = Some(since_ms);
+        let left_ms = config.fill_delay_ms.saturating_sub(monotonic_ms.saturating_sub(since_ms));
+        if left_ms == 0 || plans.running_for(Goal::Spread).is_some() {
+            self.goals.insert(Goal::Spread);
+            spreads.enqueue(loads, queue);
+        } else {
+            let (names, due) = (names(&spreads.crowded), due_text(*config, "spread", left_ms));
+            let each = if spreads.crowded.len() > 1 { "each of " } else { "" };
+            self.check.notes.push(format!("{each}{names} could span more racks, and {due}"));
+        }
     }
 
     fn enqueue_fills(&mut self, plans: &MovePlans, loads: &mut Loads<'a>, queue: &mut Queue<'a>) {
@@ -196,8 +238,7 @@ impl<'a> Healing<'a> {
             }
             self.timers.fillable_since.extend((!is_running).then(|| (id, since(id))));
             if left_ms(id) > 0 {
-                let left = duration_text(left_ms(id));
-                notes.push(format!("{receiver}, and is due to be filled in {left}"));
+                notes.push(format!("{receiver}, and {}", due_text(*config, "filled", left_ms(id))));
             } else {
                 self.goals.insert(Goal::Fill(id));
                 choice.enqueue(Goal::Fill(id), queue);
@@ -233,6 +274,16 @@ impl<'a> Healing<'a> {
                 self.check.proposals.push(Proposal { goal, can_start, progress });
             }
         }
+    }
+}
+
+/// Such as `is due to be filled in 8 min`. Healing that only plans promises nothing.
+fn due_text(config: HealingConfig, participle: &str, left_ms: u64) -> String {
+    let left = duration_text(left_ms);
+    if config.mode == HealingMode::On {
+        format!("is due to be {participle} in {left}")
+    } else {
+        format!("would be {participle} in {left} with cluster.healing=on")
     }
 }
 

@@ -46,7 +46,7 @@ pub(crate) const RELIEF_MARGIN_PERCENT: i64 = 5;
 /// A broker is filled only up to this far below the disk limit, so that no relief follows soon.
 pub(crate) const FILL_MARGIN_PERCENT: i64 = 10;
 
-/// How many replicas one round chooses to fill brokers. The size of the others is estimated.
+/// How many replicas one round chooses to fill brokers, or to spread. The size of the others is estimated.
 pub(crate) const FILL_CHOICES_MAX: usize = 4000;
 
 /// How many partitions of a topic are compared for each of these choices.
@@ -57,3 +57,13 @@ pub(crate) const CANCELLATION_PAUSE_MS: u64 = 3_600_000;
 
 /// The longest pause: a week. A mistyped unit must not turn healing off for good.
 pub const PAUSE_MS_MAX: u64 = 7 * 24 * 3_600_000;
+
+/// Moves fill no disk beyond this while a topic has `retention.min.ms`. From 5 points above it, a
+/// disk deletes that topic's older records.
+pub(crate) const FLOOR_PERCENT_MAX: i64 = 80;
+
+/// A broker is in a crash loop once it has started this often without a lasting run in between.
+pub(crate) const CRASH_LOOP_STARTS_MIN: u32 = 5;
+
+/// A run of this length ends a crash loop, or one of the replacement's delay if that is shorter.
+pub(crate) const LASTING_RUN_MS: u64 = 5 * 60_000;

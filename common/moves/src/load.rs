@@ -29,7 +29,6 @@ pub(crate) struct Place {
     /// An index into the broker's disks.
     disk: usize,
     needed: i64,
-    /// Without deleting records early.
     pub room: i64,
 }
 
@@ -55,11 +54,11 @@ impl BrokerLoad<'_> {
             Some(copy) => self.rooms(ceiling).find(|(index, _)| *index == copy.disk)?,
             None => self.roomiest(ceiling)?,
         };
-        let needed = partition.missing_on(self.id) + REPLICA_OVERHEAD_BYTES;
+        let needed = partition.space_needed_on(self.id) + REPLICA_OVERHEAD_BYTES;
         (needed <= room || partition.complete.contains(&self.id)).then_some(Place {
             disk,
             needed,
-            room: room - self.broker.disks.get(disk)?.expendable_bytes,
+            room,
         })
     }
 
@@ -76,11 +75,12 @@ impl BrokerLoad<'_> {
 pub(crate) struct Loads<'a> {
     pub brokers: BTreeMap<BrokerId, BrokerLoad<'a>>,
     ceiling: Ceiling,
+    is_limit_lowered: bool,
 }
 
 impl<'a> Loads<'a> {
     pub(crate) fn new(survey: &'a Survey, moves: &[ReplicaMove]) -> Self {
-        let ceiling = survey.limits.ceiling();
+        let ceiling = survey.ceiling();
         let brokers = survey.brokers.iter().map(|(&id, broker)| {
             let incoming = vec![0; broker.disks.len()];
             (id, BrokerLoad { id, broker, has_stall: false, replicas: 0, leaders: 0, incoming })
@@ -97,16 +97,17 @@ impl<'a> Loads<'a> {
                     continue;
                 }
                 let (copy, moved) = (partition.copy_on(id), chosen.get(&(partition.key, id)));
-                let bytes = partition.bytes.or(moved.map(|moved| moved.bytes)).unwrap_or(0);
+                let bytes =
+                    partition.lasting_bytes().or(moved.map(|moved| moved.bytes)).unwrap_or(0);
                 let disk = (copy.map(|copy| copy.disk))
                     .or_else(|| load.disk_at(&moved?.log_dir))
                     .or_else(|| load.roomiest(ceiling).map(|(index, _)| index));
                 if let Some(incoming) = disk.and_then(|disk| load.incoming.get_mut(disk)) {
-                    *incoming += (bytes - copy.map_or(0, |copy| copy.bytes)).max(0);
+                    *incoming += (bytes - copy.map_or(0, |copy| copy.lasting_bytes())).max(0);
                 }
             }
         }
-        Self { brokers, ceiling }
+        Self { brokers, ceiling, is_limit_lowered: survey.is_limit_lowered }
     }
 
     /// The brokers that take replicas, in the order of their IDs.
@@ -165,7 +166,7 @@ impl<'a> Loads<'a> {
         let ceiling = Ceiling { percent: self.ceiling.percent + OVERRUN_PERCENT, ..self.ceiling };
         let is_overrun = disk.is_measured() && disk.room(*incoming, ceiling) < 0;
         if is_overrun {
-            *incoming -= partition.missing_on(moved.to);
+            *incoming -= partition.space_needed_on(moved.to);
         }
         is_overrun
     }
@@ -183,15 +184,29 @@ impl<'a> Loads<'a> {
                     texts.push(format!("{dir}broker {id} does not report its free space"));
                     continue;
                 }
-                texts.push(format!(
-                    "{dir}broker {id} has room for {} ({:.0} % of {} used)",
-                    size_text(room.max(0) as f64),
-                    100.0 * used / disk.total_bytes as f64,
-                    size_text(disk.total_bytes as f64),
-                ));
+                let usage = if disk.lacks_inodes() {
+                    format!("{} % of its inodes used", disk.inodes_used_percent)
+                } else {
+                    let total = disk.total_bytes as f64;
+                    format!("{:.0} % of {} used", 100.0 * used / total, size_text(total))
+                };
+                let history = match disk.expendable_bytes {
+                    0 => String::new(),
+                    bytes => format!(
+                        "; {} are older than retention.min.ms, but moves delete no records",
+                        size_text(bytes as f64)
+                    ),
+                };
+                let room = size_text(room.max(0) as f64);
+                texts.push(format!("{dir}broker {id} has room for {room} ({usage}{history})"));
             }
         }
         let (limit, disks) = (self.ceiling.percent, some_of(&texts, NAMED_MAX));
-        format!("Moves fill a disk to at most {limit} % (cluster.moves.disk.max.percent): {disks}")
+        let cause = if self.is_limit_lowered {
+            "since a topic has retention.min.ms"
+        } else {
+            "cluster.moves.disk.max.percent"
+        };
+        format!("Moves fill a disk to at most {limit} % ({cause}): {disks}")
     }
 }

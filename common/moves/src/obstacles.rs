@@ -25,6 +25,8 @@ pub(crate) enum Obstacle {
     RackUnknown(BrokerId),
     /// The broker that is to get the replica.
     Unavailable(BrokerId),
+    /// That broker, and what it lacks.
+    CannotServe(BrokerId, String),
     NoRoom,
     /// Somebody else has started a reassignment.
     Reassigning,
@@ -33,10 +35,18 @@ pub(crate) enum Obstacle {
     Unfinished,
     /// A relief finds no disk that would stay below this percentage.
     OthersFull(i64),
+    /// The same for a spreading, with the rack that the partitions could gain.
+    RackFull(String, i64),
     OutOfSync,
     /// Without this broker, healing cannot tell what is left to move.
     Awaited(BrokerId),
     Balancing,
+}
+
+impl Obstacle {
+    fn is_damage(&self) -> bool {
+        matches!(self, Self::Flawed | Self::NoLeader | Self::Unmeasured)
+    }
 }
 
 /// The partitions that each obstacle holds up.
@@ -67,8 +77,25 @@ impl<'a> Obstacles<'a> {
 
     /// Fails with the first obstacle that does not pass by itself.
     pub(crate) fn check(&self, loads: &Loads<'_>) -> Result<(), String> {
-        let lasting = self.partitions.iter().find(|(found, _)| **found != Obstacle::Reassigning);
-        lasting.map_or(Ok(()), |(obstacle, held)| Err(self.text(obstacle, held, loads)))
+        self.first(loads, |found| *found != Obstacle::Reassigning).map_or(Ok(()), Err)
+    }
+
+    /// The same, without those that lie in single partitions. Other partitions can move meanwhile.
+    pub(crate) fn check_brokers(&self, loads: &Loads<'_>) -> Result<(), String> {
+        let is_of_brokers =
+            |found: &Obstacle| *found != Obstacle::Reassigning && !found.is_damage();
+        self.first(loads, is_of_brokers).map_or(Ok(()), Err)
+    }
+
+    /// How many partitions cannot be copied to any broker.
+    pub(crate) fn count_damaged(&self) -> usize {
+        let damaged = self.partitions.iter().filter(|(found, _)| found.is_damage());
+        damaged.map(|(_, held)| held.len()).sum()
+    }
+
+    fn first(&self, loads: &Loads<'_>, is_meant: impl Fn(&Obstacle) -> bool) -> Option<String> {
+        let (obstacle, held) = self.partitions.iter().find(|(found, _)| is_meant(found))?;
+        Some(self.text(obstacle, held, loads))
     }
 
     fn text(&self, obstacle: &Obstacle, held: &[&SurveyedPartition], loads: &Loads<'_>) -> String {
@@ -76,8 +103,9 @@ impl<'a> Obstacles<'a> {
         let is = if held.len() == 1 { "is" } else { "are" };
         match obstacle {
             Obstacle::NoLeader => format!(
-                "there is no leader to copy from for {names}; start a broker that has the records \
-                 (after a restore from a bucket: any empty broker with its ID), or delete the topic"
+                "there is no leader to copy from for {names}; start a broker that has the records. \
+                 If they are lost or only in a bucket, start an empty broker with its ID, and see \
+                 docs/operate/recovery.md#a-partition-has-no-leader"
             ),
             Obstacle::Flawed => {
                 format!("the znodes of {names} are damaged; the brokers' logs say how")
@@ -114,6 +142,14 @@ impl<'a> Obstacles<'a> {
             Obstacle::Unavailable(id) => {
                 format!("broker {id}, which is to get {names}, {}", state_of(*id, loads))
             }
+            Obstacle::CannotServe(id, service) => format!(
+                "broker {id}, which is to get {names}, lacks {service}, unlike the present \
+                 replicas; configure it like them, or use \"ottla topics reassign\""
+            ),
+            Obstacle::RackFull(rack, percent) => format!(
+                "{names} would fill the disks of rack {rack} beyond {percent} %; free space, or \
+                 add a broker there"
+            ),
             Obstacle::Awaited(id) => format!("broker {id} {}", state_of(*id, loads)),
             Obstacle::Balancing => "a balancing has to end first".to_owned(),
             Obstacle::OutOfSync => format!("the replicas of {names} have to be in sync first"),
@@ -129,7 +165,10 @@ impl<'a> Obstacles<'a> {
                 loads.figures(&Vec::from_iter(self.full.iter().copied())),
             ),
             Obstacle::Unfinished => {
-                format!("{names} {is} copied, but the other replicas have to be in sync too")
+                format!(
+                    "{names} {is} copied, but the other replicas have to be in sync too, and the \
+                     next leader up to date"
+                )
             }
             Obstacle::Reassigning => {
                 format!("another reassignment of {names} has to end or be cancelled first")
@@ -144,16 +183,22 @@ impl<'a> Obstacles<'a> {
 }
 
 /// Why a broker takes no replicas.
-fn state_of(id: BrokerId, loads: &Loads<'_>) -> &'static str {
-    let broker = loads.brokers.get(&id).map(|load| load.broker);
-    let is_unmeasured = broker.is_some_and(|broker| broker.unmeasured_disks().next().is_some());
-    match broker.map(|broker| broker.availability) {
-        Some(Availability::Up) if is_unmeasured => "has a disk that does not report its size",
-        Some(Availability::Up) => "is cordoned",
-        Some(Availability::Silent) => "does not answer the controller",
-        Some(Availability::DirectoryOffline) => "has a log directory that is offline",
-        Some(Availability::Down) | None => "is down",
-    }
+fn state_of(id: BrokerId, loads: &Loads<'_>) -> String {
+    let Some(broker) = loads.brokers.get(&id).map(|load| load.broker) else {
+        return "is down".to_owned();
+    };
+    let state = match (broker.availability, &broker.lacked_service) {
+        (Availability::Up, Some(service)) => return format!("lacks {service}"),
+        (Availability::Up, _) if broker.unmeasured_disks().next().is_some() => {
+            "has a disk that does not report its size"
+        }
+        (Availability::Up, _) => "is cordoned",
+        (Availability::Silent, _) => "does not answer the controller",
+        (Availability::DirectoryOffline, _) => "has a log directory that is offline",
+        (Availability::Down, _) if broker.crash_loop.is_some() => "keeps restarting",
+        (Availability::Down, _) => "is down",
+    };
+    state.to_owned()
 }
 
 pub(crate) fn names(partitions: &[&SurveyedPartition]) -> String {

@@ -112,17 +112,19 @@ impl<'a> Queue<'a> {
         });
     }
 
-    /// Why a relief or a filling has to choose another replica. The old log would stay on its disk
-    /// as long as one of the other replicas is behind.
+    /// Why a relief, a spreading or a filling has to choose another replica. The old log would stay
+    /// on its disk as long as one of the other replicas is behind. A replica that is behind itself
+    /// moves all the same, since the partition gains a copy.
     pub(crate) fn obstacle_to_healing(
         &self,
         partition: &SurveyedPartition,
         from: BrokerId,
     ) -> Option<Obstacle> {
-        let is_behind = |id: &BrokerId| *id != from && !partition.complete.contains(id);
+        let is_behind = |id: &BrokerId| !partition.complete.contains(id);
+        let waits = !is_behind(&from) && partition.replicas.iter().any(is_behind);
         obstacle_of(partition)
             .or_else(|| self.is_taken(partition).then_some(Obstacle::Reassigning))
-            .or_else(|| partition.replicas.iter().any(is_behind).then_some(Obstacle::OutOfSync))
+            .or_else(|| waits.then_some(Obstacle::OutOfSync))
     }
 }
 

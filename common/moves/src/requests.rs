@@ -149,6 +149,9 @@ pub struct BalanceSummary {
     /// Whether another plan could even out the bytes further.
     #[serde(default)]
     pub leaves_uneven_bytes: bool,
+    /// The running brokers that get no replicas.
+    #[serde(default)]
+    pub cordoned: Vec<BrokerId>,
 }
 
 impl BalanceSummary {

@@ -41,6 +41,12 @@ pub struct Round {
     pub timers: Timers,
 }
 
+impl Round {
+    pub fn started(&self) -> impl Iterator<Item = &ReplicaMove> {
+        self.plans.moves.iter().filter(|moved| self.reassignments.contains_key(&moved.partition))
+    }
+}
+
 /// `balance` has the partitions of [`Goal::Balance`], if that runs.
 pub fn decide(
     survey: &Survey,
@@ -150,10 +156,12 @@ impl<'a> Decision<'a> {
                 Some("its plan was cancelled")
             } else if emptied.contains(&moved.to) {
                 Some("the new broker is being drained or replaced")
+            } else if self.survey.broker(moved.to).lacked_service.is_some() {
+                Some("the new broker lacks a listener or the bucket")
             } else if !is_up && self.stalls.idle_ms(&moved) >= STALL_MS {
                 Some("the new broker or its disk is not available")
             } else if is_stalled
-                && matches!(moved.goal, Goal::Fill(_) | Goal::Relieve(_))
+                && matches!(moved.goal, Goal::Fill(_) | Goal::Relieve(_) | Goal::Spread)
                 && moved.replicas_before().iter().any(is_lost)
             {
                 Some("it is stalled, and holds up a drain or a replacement")

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use ottla_common::cluster_tree::PartitionKey;
-use ottla_common::types::{BrokerId, TopicId, TopicPartition};
+use ottla_common::types::{BrokerEpoch, BrokerId, TopicId, TopicPartition};
 
-use crate::limits::NEGLIGIBLE_SHARE;
+use crate::limits::{FLOOR_PERCENT_MAX, NEGLIGIBLE_SHARE};
 
 /// Whether a broker can create replicas.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -16,7 +16,7 @@ pub enum Availability {
     /// It is registered, but has not described its disks.
     Silent,
     DirectoryOffline,
-    /// Or shutting down.
+    /// Or shutting down, or in a crash loop that has lasted for the delay of a replacement.
     #[default]
     Down,
 }
@@ -28,11 +28,26 @@ pub struct SurveyedBroker {
     pub availability: Availability,
     pub is_cordoned: bool,
     pub disks: Vec<Disk>,
+    /// Of its registration, if it has one.
+    pub epoch: Option<BrokerEpoch>,
+    /// What it offers to clients, such as its listeners, in words that can follow "lacks".
+    pub services: BTreeSet<String>,
+    /// One that most other brokers offer.
+    pub lacked_service: Option<String>,
+    /// Set by [`CrashLoops`](crate::healing::CrashLoops).
+    pub crash_loop: Option<CrashLoop>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct CrashLoop {
+    pub starts: u32,
+    /// Until the broker is replaced.
+    pub left_ms: u64,
 }
 
 impl SurveyedBroker {
     pub(crate) fn takes_replicas(&self) -> bool {
-        self.availability == Availability::Up && !self.is_cordoned
+        self.availability == Availability::Up && !self.is_cordoned && self.lacked_service.is_none()
     }
 
     /// Whether it would take replicas on a disk whose size is unknown.
@@ -53,13 +68,18 @@ impl SurveyedBroker {
 pub struct Disk {
     pub log_dir: String,
     pub total_bytes: i64,
-    /// Includes the spare copies in the trash, which the broker deletes when it needs the space.
+    /// Includes what the broker frees without a loss when it needs the space: spare copies in the
+    /// trash, and segments that the bucket has.
     pub free_bytes: i64,
-    /// The size of the replicas on it.
+    /// 0 on a file system without a limit.
+    pub inodes_used_percent: i64,
+    /// The size of the replicas on it, without the segments that the bucket has.
     pub log_bytes: i64,
-    /// The part of them that `retention.min.ms` lets go early. It counts as room, since such topics
-    /// keep any disk above the limit.
+    /// The part of them that `retention.min.ms` lets go early. That is no room, since it would cost
+    /// history, but a disk that stays above the limit with them needs no attention.
     pub expendable_bytes: i64,
+    /// Whether it has a topic with `retention.min.ms`.
+    pub has_floor: bool,
     pub is_cordoned: bool,
 }
 
@@ -71,16 +91,30 @@ impl Disk {
 
     /// How many more bytes fit below the ceiling once `incoming` have arrived; negative above it.
     pub(crate) fn room(&self, incoming: i64, ceiling: Ceiling) -> i64 {
-        let room = self.free_bytes + self.expendable_bytes
-            - self.total_bytes / 100 * (100 - ceiling.percent);
+        let room = self.usable_bytes() - self.total_bytes / 100 * (100 - ceiling.percent);
         let negligible = self.total_bytes / NEGLIGIBLE_SHARE - self.log_bytes;
-        let negligible = negligible.min(self.free_bytes / 2);
+        let negligible = negligible.min(self.usable_bytes() / 2);
         let is_exempt = ceiling.admits_negligible && negligible >= incoming;
         (if is_exempt { room.max(negligible) } else { room }) - incoming
     }
 
     pub(crate) fn free_percent(&self) -> i64 {
-        self.free_bytes / (self.total_bytes / 100).max(1)
+        self.usable_bytes() / (self.total_bytes / 100).max(1)
+    }
+
+    /// Whether it is above the ceiling also without the records that may go early.
+    pub(crate) fn needs_attention(&self, ceiling: Ceiling) -> bool {
+        self.room(0, ceiling) + self.expendable_bytes < 0
+    }
+
+    /// Whether the inodes are scarcer than the bytes. The disk then counts as that full.
+    pub(crate) fn lacks_inodes(&self) -> bool {
+        self.usable_bytes() < self.free_bytes
+    }
+
+    fn usable_bytes(&self) -> i64 {
+        let by_inodes = self.total_bytes - self.total_bytes / 100 * self.inodes_used_percent;
+        self.free_bytes.min(by_inodes)
     }
 }
 
@@ -125,6 +159,15 @@ pub struct MeasuredLog {
     /// An index into the broker's disks.
     pub disk: usize,
     pub bytes: i64,
+    /// The part of them that the bucket has, and that the broker evicts when it needs the space.
+    pub evictable_bytes: i64,
+}
+
+impl MeasuredLog {
+    /// The space that it keeps from others.
+    pub(crate) fn lasting_bytes(self) -> i64 {
+        self.bytes - self.evictable_bytes
+    }
 }
 
 impl SurveyedPartition {
@@ -142,6 +185,18 @@ impl SurveyedPartition {
         let bytes = self.bytes.filter(|_| !self.complete.contains(&broker)).unwrap_or(0);
         (bytes - self.copy_on(broker).map_or(0, |copy| copy.bytes)).max(0)
     }
+
+    /// The space that a replica keeps from others; `None` if it is unknown.
+    pub(crate) fn lasting_bytes(&self) -> Option<i64> {
+        let complete = self.logs.iter().filter(|log| self.complete.contains(&log.broker));
+        complete.map(|log| log.lasting_bytes()).max().or(self.bytes)
+    }
+
+    /// How much more of it a replica needs.
+    pub(crate) fn space_needed_on(&self, broker: BrokerId) -> i64 {
+        let bytes = self.lasting_bytes().filter(|_| !self.complete.contains(&broker)).unwrap_or(0);
+        (bytes - self.copy_on(broker).map_or(0, |copy| copy.lasting_bytes())).max(0)
+    }
 }
 
 /// `cluster.moves.*`.
@@ -152,10 +207,6 @@ pub struct MoveLimits {
 }
 
 impl MoveLimits {
-    pub(crate) fn ceiling(self) -> Ceiling {
-        Ceiling { percent: self.disk_max_percent, admits_negligible: true }
-    }
-
     /// The disk limit less a margin. Margins shrink with a limit under 20 %.
     pub(crate) fn percent_below(self, margin: i64) -> i64 {
         self.disk_max_percent - margin * self.disk_max_percent.min(20) / 20
@@ -167,7 +218,14 @@ pub struct Survey {
     /// Includes those that are down.
     pub(crate) brokers: BTreeMap<BrokerId, SurveyedBroker>,
     pub(crate) partitions: Vec<SurveyedPartition>,
+    /// With the disk limit that applies.
     pub(crate) limits: MoveLimits,
+    /// Whether `retention.min.ms` has lowered that limit.
+    pub(crate) is_limit_lowered: bool,
+    /// Whether some topic has `retention.min.ms`. Its replicas may come to any disk.
+    has_floor: bool,
+    /// Whether all running brokers offer the same services.
+    has_equal_services: bool,
     /// The brokers that run or have replicas.
     pub(crate) members: BTreeSet<BrokerId>,
     /// Where each topic is in `partitions`.
@@ -179,7 +237,7 @@ impl Survey {
     pub fn new(
         brokers: BTreeMap<BrokerId, SurveyedBroker>,
         partitions: Vec<SurveyedPartition>,
-        limits: MoveLimits,
+        mut limits: MoveLimits,
     ) -> Self {
         let mut topics = BTreeMap::new();
         let running =
@@ -189,7 +247,49 @@ impl Survey {
             topics.entry(partition.key.0).or_insert(index..index).end = index + 1;
             members.extend(partition.replicas.iter().chain(&partition.removing));
         }
-        Self { brokers, partitions, limits, members, topics }
+        let has_floor =
+            brokers.values().flat_map(|broker| &broker.disks).any(|disk| disk.has_floor);
+        let is_limit_lowered = has_floor && limits.disk_max_percent > FLOOR_PERCENT_MAX;
+        if is_limit_lowered {
+            limits.disk_max_percent = FLOOR_PERCENT_MAX;
+        }
+        let registered = brokers.values().filter(|broker| broker.epoch.is_some());
+        let has_equal_services = BTreeSet::from_iter(registered.map(|it| &it.services)).len() <= 1;
+        Self {
+            brokers,
+            partitions,
+            limits,
+            is_limit_lowered,
+            has_floor,
+            has_equal_services,
+            members,
+            topics,
+        }
+    }
+
+    pub(crate) fn ceiling(&self) -> Ceiling {
+        self.ceiling_at(self.limits.disk_max_percent)
+    }
+
+    /// On a disk that is short, even a negligible replica would have records deleted early.
+    pub(crate) fn ceiling_at(&self, percent: i64) -> Ceiling {
+        Ceiling { percent, admits_negligible: !self.has_floor }
+    }
+
+    /// What keeps a broker from serving a partition's clients: a service that most brokers have, or
+    /// most of the partition's running replicas.
+    pub(crate) fn lacked_by(&self, id: BrokerId, partition: &SurveyedPartition) -> Option<&str> {
+        let own = self.broker(id);
+        if self.has_equal_services || own.lacked_service.is_some() {
+            return own.lacked_service.as_deref();
+        }
+        let replicas = partition.replicas.iter().map(|id| self.broker(*id));
+        let running: Vec<_> = replicas.filter(|broker| broker.epoch.is_some()).collect();
+        let is_common = |service: &&String| {
+            2 * running.iter().filter(|it| it.services.contains(*service)).count() > running.len()
+        };
+        let mut lacked = running.iter().flat_map(|it| it.services.difference(&own.services));
+        lacked.find(is_common).map(String::as_str)
     }
 
     pub fn partition(&self, key: PartitionKey) -> Option<&SurveyedPartition> {
@@ -212,6 +312,10 @@ impl Survey {
             availability: Availability::Down,
             is_cordoned: false,
             disks: Vec::new(),
+            epoch: None,
+            services: BTreeSet::new(),
+            lacked_service: None,
+            crash_loop: None,
         };
         self.brokers.get(&id).unwrap_or(&UNKNOWN)
     }

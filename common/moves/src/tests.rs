@@ -2,7 +2,7 @@
 #![allow(clippy::indexing_slicing)]
 
 use ottla_common::cluster_tree::{Goal, MovePlans, PartitionKey, PlanState};
-use ottla_common::types::{BrokerId, TopicId, TopicPartition};
+use ottla_common::types::{BrokerEpoch, BrokerId, TopicId, TopicPartition};
 
 use crate::balance;
 use crate::drain::{self, BegunDrain, NewDrain};
@@ -34,8 +34,9 @@ impl Site {
         let brokers = racks.chars().map(|rack| SurveyedBroker {
             rack: Some(rack.into()),
             availability: Availability::Up,
-            is_cordoned: false,
             disks: vec![disk.clone()],
+            epoch: Some(BrokerEpoch(1)),
+            ..SurveyedBroker::default()
         });
         let partitions = (0..).zip(partitions).map(|(number, replicas)| SurveyedPartition {
             key: PartitionKey(TopicId::default(), number),
@@ -63,6 +64,12 @@ impl Site {
 
     pub(crate) fn broker(&mut self, id: i32) -> &mut SurveyedBroker {
         self.survey.brokers.get_mut(&BrokerId(id)).unwrap()
+    }
+
+    /// Derives again what the survey concludes from its brokers.
+    pub(crate) fn survey_again(&mut self) {
+        let Survey { brokers, partitions, limits, .. } = self.survey.clone();
+        self.survey = Survey::new(brokers, partitions, limits);
     }
 
     /// Returns the warning.
@@ -131,19 +138,69 @@ fn a_log_that_a_broker_still_has_needs_no_room_again() {
     let mut site = Site::new("aa", &[&[1]]);
     site.broker(2).disks[0].free_bytes = 21 * GB;
     assert!(site.drain(1).is_err());
-    let copy = MeasuredLog { broker: BrokerId(2), disk: 0, bytes: GB / 2 };
+    let copy = MeasuredLog { broker: BrokerId(2), disk: 0, bytes: GB / 2, evictable_bytes: 0 };
     site.survey.partitions[0].logs.push(copy);
     assert_eq!(site.drain(1), Ok(None));
 }
 
 #[test]
-fn records_that_may_go_early_are_room_but_not_shown_as_free() {
+fn records_that_may_go_early_are_no_room_whatever_the_limit() {
     let mut site = Site::new("aa", &[&[1]]);
+    site.survey.limits.disk_max_percent = 95;
     site.broker(2).disks[0].free_bytes = 17 * GB;
-    site.broker(2).disks[0].expendable_bytes = 3 * GB;
-    assert!(site.drain(1).unwrap_err().contains("83 % of"));
     site.broker(2).disks[0].expendable_bytes = 30 * GB;
+    site.broker(2).disks[0].has_floor = true;
+    site.survey_again();
+    let refusal = site.drain(1).unwrap_err();
+    assert!(refusal.contains("at most 80 % (since a topic has retention.min.ms)"), "{refusal}");
+    assert!(refusal.contains("83 % of 101.0 GB used; 30.0 GB are older than"), "{refusal}");
+    site.survey.partitions[0].bytes = Some(1);
+    assert!(site.drain(1).is_err(), "not even for a negligible replica");
+}
+
+#[test]
+fn segments_that_the_bucket_has_need_no_room() {
+    let mut site = Site::new("aa", &[&[1]]);
+    site.broker(2).disks[0].free_bytes = 21 * GB;
+    assert!(site.drain(1).is_err());
+    let log = MeasuredLog { broker: BrokerId(1), disk: 0, bytes: GB, evictable_bytes: GB / 2 };
+    site.survey.partitions[0].logs.push(log);
     assert_eq!(site.drain(1), Ok(None));
+}
+
+#[test]
+fn a_disk_without_inodes_has_no_room() {
+    let mut site = Site::new("aa", &[&[1]]);
+    site.broker(2).disks[0].inodes_used_percent = 90;
+    assert!(site.drain(1).unwrap_err().contains("90 % of its inodes used"));
+}
+
+#[test]
+fn a_lost_partition_refuses_a_drain_only_if_nothing_else_can_move() {
+    for partitions in [&[&[3][..], &[1, 3]][..], &[&[3]]] {
+        let mut site = Site::new("aaa", partitions);
+        site.survey.partitions[0].leader = None;
+        let can_move = partitions.len() > 1;
+        let result = site.drain(3);
+        assert_eq!(result.is_ok(), can_move);
+        assert!(format!("{result:?}").contains("there is no leader to copy from for t-0"));
+        assert_eq!(site.next_replicas().len(), usize::from(can_move));
+    }
+}
+
+#[test]
+fn a_replica_moves_only_to_a_broker_with_the_listeners_of_the_others() {
+    let mut site = Site::new("aaaaa", &[&[1, 2]]);
+    for id in [1, 2] {
+        site.broker(id).services.insert("the listener".to_owned());
+    }
+    site.survey_again();
+    assert!(
+        site.drain(1).unwrap_err().contains("broker 3, which is to get t-0, lacks the listener")
+    );
+    site.broker(5).services.insert("the listener".to_owned());
+    site.drain(1).unwrap();
+    assert_eq!(site.next_replicas(), [ids(&[5, 2])]);
 }
 
 #[test]

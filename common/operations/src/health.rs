@@ -61,6 +61,7 @@ pub enum HealthProblem {
     Retention(LossWarning),
     LossesUnknown,
     Bucket(String),
+    Misplacement(String),
 }
 
 impl HealthProblem {
@@ -100,6 +101,7 @@ impl HealthProblem {
             Self::Retention(LossWarning::Held(_)) => "retention_held",
             Self::LossesUnknown => "losses_unknown",
             Self::Bucket(_) => "bucket",
+            Self::Misplacement(_) => "placement",
         }
     }
 }
@@ -169,7 +171,7 @@ impl fmt::Display for HealthProblem {
                  Describe on the cluster)",
             ),
             Self::Retention(warning) => warning.fmt(f),
-            Self::Bucket(sentence) => f.write_str(sentence),
+            Self::Bucket(sentence) | Self::Misplacement(sentence) => f.write_str(sentence),
             Self::LossesUnknown => f.write_str(
                 "some groups were not checked for lost records: a broker is silent, starting or \
                  of an older release",
@@ -184,6 +186,8 @@ pub struct HealthReport {
     pub partitions: usize,
     /// Empty if the cluster is healthy. Users' topics come before internal ones.
     pub problems: Vec<HealthProblem>,
+    /// What is no reason not to stop a broker: a rolling restart may be what changes the listeners.
+    pub warnings: Vec<HealthProblem>,
 }
 
 /// What one broker knows.
@@ -295,7 +299,10 @@ impl HealthReport {
         problems.extend(findings.lacks_controller.then_some(HealthProblem::NoController));
         problems.extend(faults.into_iter().cloned().map(HealthProblem::Fault));
         problems.extend(findings.of_partitions());
-        Self { brokers: running, partitions, problems }
+        let answered = views.iter().filter_map(|(_, view)| view.as_ref().ok());
+        let misplacements = answered.flat_map(|view| view.history.misplacements.iter().cloned());
+        let warnings = misplacements.map(HealthProblem::Misplacement).collect();
+        Self { brokers: running, partitions, problems, warnings }
     }
 }
 

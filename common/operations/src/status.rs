@@ -19,6 +19,9 @@ use ottla_common::cluster_tree::Goal;
 /// How long the status waits for a broker that the cluster lists.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// For screens that refresh themselves.
+const LISTING_TIMEOUT: Duration = Duration::from_secs(2);
+
 #[derive(Debug)]
 pub struct ClusterStatus {
     pub cluster_id: String,
@@ -159,6 +162,22 @@ impl ClusterStatus {
             warnings,
         })
     }
+}
+
+/// The health of these topics. Without the right to list reassignments, the replicas that they are
+/// adding count as missing.
+pub async fn health_of(admin: &Admin, topics: Vec<Topic>) -> Health {
+    let (_, health) = survey(&topics);
+    if health.under_replicated.is_empty() {
+        return health;
+    }
+    survey(&without_copies(topics, &reassignments(admin).await)).1
+}
+
+/// Those in progress, if the controller names them soon.
+pub async fn reassignments(admin: &Admin) -> Vec<OngoingReassignment> {
+    let listing = admin.list_partition_reassignments();
+    within(LISTING_TIMEOUT, "ListPartitionReassignments", listing).await.unwrap_or_default()
 }
 
 /// Leaves out the new replicas that are still being copied. A partition does not lack them.

@@ -131,6 +131,12 @@ pub trait Platform {
         false
     }
 
+    /// Whether the file system of this path allocates ahead of growing files, and takes that space
+    /// back when it needs it.
+    fn allocates_ahead(&self, _path: &Path) -> bool {
+        false
+    }
+
     /// Syncs everything on the volume of an open folder.
     fn sync_volume(&self, _folder: &File) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())

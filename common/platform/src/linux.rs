@@ -14,8 +14,11 @@ use rustix::time::{ClockId, clock_gettime};
 
 use super::{Platform, has_lost_reader, raw};
 
+/// A `statfs` type.
+const XFS: i128 = 0x5846_5342;
+
 /// The `statfs` types of ext4, XFS, Btrfs and tmpfs, where `syncfs` writes data and names.
-const SYNCFS_FILE_SYSTEMS: [i128; 4] = [0xEF53, 0x5846_5342, 0x9123_683E, 0x0102_1994];
+const SYNCFS_FILE_SYSTEMS: [i128; 4] = [0xEF53, XFS, 0x9123_683E, 0x0102_1994];
 
 /// The first Linux whose `syncfs` reports data that could not be written.
 const SYNCFS_KERNEL_MIN: (u32, u32) = (5, 8);
@@ -87,6 +90,10 @@ impl Platform for Linux {
         let kind = rustix::fs::statfs(folder).map(|volume| i128::from(volume.f_type));
         kernel >= Some(SYNCFS_KERNEL_MIN)
             && kind.is_ok_and(|kind| SYNCFS_FILE_SYSTEMS.contains(&kind))
+    }
+
+    fn allocates_ahead(&self, path: &Path) -> bool {
+        rustix::fs::statfs(path).is_ok_and(|volume| i128::from(volume.f_type) == XFS)
     }
 
     fn sync_volume(&self, folder: &File) -> io::Result<()> {

@@ -43,10 +43,15 @@ pub const MIRROR_PEER_TAG: u32 = 10_201;
 pub const BUCKET_TAG: u32 = 10_470;
 
 // DescribeLogDirs response.
-/// In each directory, for brokers: the bytes of spare copies and removed files, as a `u64`.
-pub const SPARE_BYTES_TAG: u32 = 10_000;
-/// Likewise: the bytes of the segments that `retention.min.ms` lets go early.
+/// For brokers, as a `u64`. In each directory: the bytes that go without a loss when the disk needs
+/// room. In a partition: its part of them.
+pub const RECLAIMABLE_BYTES_TAG: u32 = 10_000;
+/// In each directory, likewise: the bytes of the segments that `retention.min.ms` lets go early.
 pub const EXPENDABLE_BYTES_TAG: u32 = 10_001;
+/// Empty, in a directory that has a topic with `retention.min.ms`.
+pub const FLOOR_TAG: u32 = 10_002;
+/// In a directory with a limit on inodes: the percentage that is used, as a `u64`.
+pub const INODES_TAG: u32 = 10_003;
 
 // DeleteTopics.
 pub const TRASH_TAG: u32 = 10_000;

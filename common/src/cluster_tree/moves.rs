@@ -15,7 +15,7 @@ pub struct PartitionKey(pub TopicId, pub i32);
 
 /// What a plan is for. There is at most one plan for each goal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
+#[serde(from = "StoredGoal", into = "StoredGoal")]
 pub enum Goal {
     /// The broker has no replicas. Each gets its new broker when its turn comes.
     Drain(BrokerId),
@@ -27,6 +27,48 @@ pub enum Goal {
     Relieve(BrokerId),
     /// Healing: the broker has its share of the replicas.
     Fill(BrokerId),
+    /// Healing: each partition spans as many racks as it can.
+    Spread,
+}
+
+/// Version 0.3 cannot read plans with an unknown goal, so [`Goal::Spread`] is stored as the filling
+/// of [`NO_BROKER`]. A controller of that version cancels it.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum StoredGoal {
+    Drain(BrokerId),
+    Balance,
+    Replace(BrokerId),
+    Relieve(BrokerId),
+    Fill(BrokerId),
+}
+
+const NO_BROKER: BrokerId = BrokerId(-1);
+
+impl From<Goal> for StoredGoal {
+    fn from(goal: Goal) -> Self {
+        match goal {
+            Goal::Drain(id) => Self::Drain(id),
+            Goal::Balance => Self::Balance,
+            Goal::Replace(id) => Self::Replace(id),
+            Goal::Relieve(id) => Self::Relieve(id),
+            Goal::Fill(id) => Self::Fill(id),
+            Goal::Spread => Self::Fill(NO_BROKER),
+        }
+    }
+}
+
+impl From<StoredGoal> for Goal {
+    fn from(goal: StoredGoal) -> Self {
+        match goal {
+            StoredGoal::Drain(id) => Self::Drain(id),
+            StoredGoal::Balance => Self::Balance,
+            StoredGoal::Replace(id) => Self::Replace(id),
+            StoredGoal::Relieve(id) => Self::Relieve(id),
+            StoredGoal::Fill(NO_BROKER) => Self::Spread,
+            StoredGoal::Fill(id) => Self::Fill(id),
+        }
+    }
 }
 
 impl Goal {
@@ -38,7 +80,7 @@ impl Goal {
     pub fn broker(self) -> Option<BrokerId> {
         match self {
             Self::Drain(id) | Self::Replace(id) | Self::Relieve(id) | Self::Fill(id) => Some(id),
-            Self::Balance => None,
+            Self::Balance | Self::Spread => None,
         }
     }
 
@@ -55,6 +97,7 @@ impl Goal {
             Self::Replace(id) => format!("replacement of broker {id}"),
             Self::Relieve(id) => format!("disk relief of broker {id}"),
             Self::Fill(id) => format!("filling of broker {id}"),
+            Self::Spread => "spreading over racks".to_owned(),
         }
     }
 }
@@ -272,6 +315,14 @@ mod tests {
         );
         assert_eq!(plans.absent_ms, [(BrokerId(4), 1_800_000)].into());
         assert_eq!([8000, 9000].map(|now_ms| plans.pause_left_ms(now_ms)), [Some(1000), None]);
+    }
+
+    #[test]
+    fn a_spreading_is_stored_as_a_goal_that_the_released_version_knows() {
+        let stored = include_bytes!("../../../tests/released/spreading-plans.json");
+        let plans = MovePlans::decode(stored).unwrap();
+        assert!(plans.running_for(Goal::Spread).is_some());
+        assert_eq!(plans.encode(), stored.trim_ascii_end());
     }
 
     #[test]

@@ -6,15 +6,19 @@ use anyhow::{Context as _, ensure};
 use fastrand::Rng;
 use ottla_broker::controller::reassignment::{finished, reassigned_state, reassigned_to, target};
 use ottla_common::cluster_tree::{PartitionAssignment, PartitionKey};
-use ottla_common::types::{BrokerId, TopicPartition, Uuid};
+use ottla_common::placement::lacked_services;
+use ottla_common::types::{BrokerEpoch, BrokerId, TopicPartition, Uuid};
 use ottla_metadata::image::PartitionImage;
 use ottla_moves::survey::{
     Availability, Disk, MeasuredLog, MoveLimits, Survey, SurveyedBroker, SurveyedPartition,
 };
 
 const MB: i64 = 1_000_000;
-pub(crate) const LIMITS: MoveLimits =
-    MoveLimits { bytes_per_second: 50_000_000, disk_max_percent: 80 };
+
+/// From this usage on, a disk deletes the older records of topics with a floor.
+pub(crate) const SHORT_PERCENT: i64 = 85;
+
+const LISTENER: &str = "the listener of the clients";
 
 /// What a replica fetches in a step.
 const STEP_BYTES: i64 = 250 * MB;
@@ -30,6 +34,8 @@ pub(crate) struct Volume {
     pub total_bytes: i64,
     /// What files other than logs take.
     pub foreign_bytes: i64,
+    /// Whether those have changed while copies were arriving, and so may have made it short.
+    pub is_disturbed: bool,
 }
 
 #[derive(Clone)]
@@ -37,18 +43,36 @@ pub(crate) struct Broker {
     pub rack: Option<String>,
     pub is_up: bool,
     pub is_cordoned: bool,
+    pub has_listener: bool,
+    /// Rises with each restart that the controller does not see as an absence.
+    pub epoch: i64,
     pub volumes: Vec<Volume>,
+}
+
+impl Broker {
+    fn services(&self) -> BTreeSet<String> {
+        BTreeSet::from_iter(self.has_listener.then(|| LISTENER.to_owned()))
+    }
 }
 
 pub(crate) struct Partition {
     pub name: TopicPartition,
     pub state: PartitionImage,
     pub bytes: i64,
+    /// The first of them, which the bucket has. Disks evict them when they need the space.
+    pub uploaded_bytes: i64,
+    /// `retention.min.ms`. Half of its records are older.
+    pub has_floor: bool,
     /// One for each replica.
     pub logs: Vec<MeasuredLog>,
 }
 
 impl Partition {
+    /// The space that a complete replica keeps from others.
+    pub(crate) fn lasting_bytes(&self) -> i64 {
+        self.bytes - self.uploaded_bytes
+    }
+
     fn assign(&mut self, placed: PartitionAssignment) -> anyhow::Result<()> {
         let state = reassigned_state(&self.state, &placed, 0, 0, |_| true);
         if let Some(state) = state.ok().context("no replica in sync is left")? {
@@ -79,6 +103,7 @@ impl Partition {
         let PartitionImage { leader, isr, .. } = &mut self.state;
         for log in self.logs.iter_mut().filter(|log| leader.is_some() && is_up(log.broker)) {
             log.bytes = self.bytes.min(log.bytes + STEP_BYTES);
+            log.evictable_bytes = log.bytes.min(self.uploaded_bytes);
             if log.bytes == self.bytes && !isr.contains(&log.broker) {
                 isr.push(log.broker);
             }
@@ -118,6 +143,13 @@ pub(crate) struct Cluster {
     /// The index is the ID.
     pub brokers: Vec<Broker>,
     pub partitions: BTreeMap<PartitionKey, Partition>,
+    /// `cluster.moves.disk.max.percent`.
+    disk_max_percent: i64,
+}
+
+/// The space that a log keeps from others now.
+pub(crate) fn lasting(_: &Partition, log: &MeasuredLog) -> i64 {
+    log.bytes - log.evictable_bytes
 }
 
 pub(crate) fn index(id: BrokerId) -> usize {
@@ -125,7 +157,8 @@ pub(crate) fn index(id: BrokerId) -> usize {
 }
 
 impl Cluster {
-    /// Disks are of unequal size, and 20 to 75 % full.
+    /// Disks are of unequal size, and 20 to 75 % full. Half of the clusters have topics with a floor,
+    /// and a broker in a quarter of them lacks a listener.
     pub(crate) fn random(rng: &mut Rng, size: Size) -> Self {
         let (brokers, topics, per_topic) = match size {
             Size::Small => (rng.i32(4..=12), rng.u128(1..=8), rng.i32(1..=25)),
@@ -136,38 +169,66 @@ impl Cluster {
             rack: id.checked_rem(racks).map(|rack| format!("rack-{rack}")),
             is_up: true,
             is_cordoned: false,
+            has_listener: true,
+            epoch: 0,
             volumes: vec![Volume::default(); [1, 1, 3][rng.usize(..3)]],
         };
-        let mut cluster =
-            Self { brokers: (0..brokers).map(broker).collect(), partitions: BTreeMap::new() };
+        let mut cluster = Self {
+            brokers: (0..brokers).map(broker).collect(),
+            partitions: BTreeMap::new(),
+            disk_max_percent: [80, 80, 90][rng.usize(..3)],
+        };
+        cluster.brokers[0].has_listener = rng.u8(..4) > 0;
+        let has_floors = rng.bool();
         for topic in 0..topics {
             // A broker takes two large replicas at a time, so many would need thousands of steps.
             let sizes = if size == Size::Small || topic % 50 == 0 { 4 } else { 2 };
             let bytes = [0, MB, 30 * MB, 500 * MB][rng.usize(..sizes)];
             let factor = [1, 2, 3, 3, 3][rng.usize(..5)];
+            let is_tiered = rng.u8(..4) == 0;
+            let has_floor = has_floors && !is_tiered && rng.bool();
             for number in 0..per_topic {
                 let first = rng.i32(0..brokers);
                 let replicas =
                     Vec::from_iter((first..first + factor).map(|id| BrokerId(id % brokers)));
                 let bytes = rng.i64(bytes / 2..=bytes * 2);
+                let uploaded_bytes = if is_tiered { bytes / 100 * rng.i64(50..100) } else { 0 };
                 let log = |&broker: &BrokerId| {
                     let disk = rng.usize(..cluster.brokers[index(broker)].volumes.len());
-                    MeasuredLog { broker, disk, bytes }
+                    MeasuredLog { broker, disk, bytes, evictable_bytes: uploaded_bytes }
                 };
                 let logs = replicas.iter().map(log).collect();
                 let (leader, isr) = (Some(replicas[0]), replicas.clone());
                 let state = PartitionImage { replicas, leader, isr, ..PartitionImage::default() };
                 let name = TopicPartition::new(format!("topic-{topic}"), number);
                 let key = PartitionKey(Uuid(topic.to_be_bytes()), number);
-                cluster.partitions.insert(key, Partition { name, state, bytes, logs });
+                cluster
+                    .partitions
+                    .insert(key, Partition { name, state, bytes, uploaded_bytes, has_floor, logs });
             }
         }
-        let used = cluster.log_bytes(|_, log| log.bytes);
+        let used = cluster.log_bytes(lasting);
         let volumes = cluster.brokers.iter_mut().flat_map(|broker| &mut broker.volumes);
         for (volume, used) in volumes.zip(used.concat()) {
             volume.total_bytes = (used + 100 * MB) / rng.i64(20..=75) * 100;
         }
         cluster
+    }
+
+    /// How far a move may fill a disk, as far as the running brokers know of floors.
+    pub(crate) fn limit_percent(&self) -> i64 {
+        if self.has_floor() { 80 } else { self.disk_max_percent }
+    }
+
+    pub(crate) fn has_floor(&self) -> bool {
+        let with_floor = self.partitions.values().filter(|held| held.has_floor);
+        with_floor.flat_map(|held| &held.logs).any(|log| self.brokers[index(log.broker)].is_up)
+    }
+
+    /// The running brokers that lack the listener, unlike most others.
+    pub(crate) fn lacked_services(&self) -> BTreeMap<BrokerId, String> {
+        let running = (0..).map(BrokerId).zip(&self.brokers).filter(|(_, broker)| broker.is_up);
+        lacked_services(&running.map(|(id, broker)| (id, broker.services())).collect())
     }
 
     /// By broker and disk.
@@ -194,27 +255,46 @@ impl Cluster {
         ids.iter().map(rack).collect::<BTreeSet<_>>().len()
     }
 
+    /// By broker and disk: what a short disk would delete early.
+    pub(crate) fn expendable_bytes(&self) -> Vec<Vec<i64>> {
+        self.log_bytes(|held, log| if held.has_floor { log.bytes / 2 } else { 0 })
+    }
+
     pub(crate) fn survey(&self) -> Survey {
-        let brokers = self.brokers.iter().zip(self.log_bytes(|_, log| log.bytes));
-        let brokers = brokers.map(|(broker, used)| {
-            let disks = broker.volumes.iter().zip(used).enumerate().filter(|_| broker.is_up);
-            let disks = disks.map(|(number, (volume, log_bytes))| Disk {
-                expendable_bytes: 0,
-                log_dir: number.to_string(),
-                total_bytes: volume.total_bytes,
-                free_bytes: (volume.total_bytes - volume.foreign_bytes - log_bytes).max(0),
-                log_bytes,
-                is_cordoned: broker.is_cordoned,
+        let (used, expendable) = (self.log_bytes(lasting), self.expendable_bytes());
+        let (floors, lacked) =
+            (self.log_bytes(|held, _| held.has_floor.into()), self.lacked_services());
+        let brokers = (0..).map(BrokerId).zip(&self.brokers).map(|(id, broker)| {
+            let disks = broker.volumes.iter().enumerate().filter(|_| broker.is_up);
+            let disks = disks.map(|(number, volume)| {
+                let log_bytes = used[index(id)][number];
+                Disk {
+                    log_dir: number.to_string(),
+                    total_bytes: volume.total_bytes,
+                    free_bytes: (volume.total_bytes - volume.foreign_bytes - log_bytes).max(0),
+                    inodes_used_percent: 0,
+                    log_bytes,
+                    expendable_bytes: expendable[index(id)][number],
+                    has_floor: floors[index(id)][number] > 0,
+                    is_cordoned: broker.is_cordoned,
+                }
             });
-            SurveyedBroker {
+            let surveyed = SurveyedBroker {
                 rack: broker.rack.clone(),
                 availability: if broker.is_up { Availability::Up } else { Availability::Down },
                 is_cordoned: broker.is_cordoned,
                 disks: disks.collect(),
-            }
+                epoch: broker.is_up.then_some(BrokerEpoch(broker.epoch)),
+                services: broker.services(),
+                lacked_service: lacked.get(&id).cloned(),
+                crash_loop: None,
+            };
+            (id, surveyed)
         });
         let is_up = |id| self.brokers[index(id)].is_up;
         let partitions = self.partitions.iter().map(|(key, held)| held.surveyed(*key, &is_up));
-        Survey::new((0..).map(BrokerId).zip(brokers).collect(), partitions.collect(), LIMITS)
+        let limits =
+            MoveLimits { bytes_per_second: 50_000_000, disk_max_percent: self.disk_max_percent };
+        Survey::new(brokers.collect(), partitions.collect(), limits)
     }
 }

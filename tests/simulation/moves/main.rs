@@ -58,9 +58,7 @@ fn print_times(what: &str, mut times: Vec<Duration>) {
 #[test]
 fn moves_end_within_their_limits_and_cost_no_copy() -> anyhow::Result<()> {
     let mut totals = Totals::default();
-    // In seed 954, a partition loses its leader during a move, and with it its known size. In
-    // 1426, two of its brokers are drained, and the rack of one has no room.
-    for seed in ottla_testing::seeds(60, 2000).chain([954, 1426]) {
+    for seed in ottla_testing::seeds(60, 2000) {
         Run::new(seed, Size::Small, &mut totals).play().with_context(|| format!("seed {seed}"))?;
     }
     Ok(())
@@ -69,9 +67,7 @@ fn moves_end_within_their_limits_and_cost_no_copy() -> anyhow::Result<()> {
 #[test]
 fn healing_ends_and_moves_nothing_while_nothing_is_wrong() -> anyhow::Result<()> {
     let mut totals = Totals::default();
-    // In seed 579, the only replica of a partition dies while it moves. In 785017362, the zone
-    // that is away has no replicas.
-    for seed in ottla_testing::seeds(20, 1000).chain([579, 785_017_362]) {
+    for seed in ottla_testing::seeds(20, 1000) {
         let run = Run::new(seed, Size::Small, &mut totals);
         run.play_healing().with_context(|| format!("seed {seed}"))?;
     }

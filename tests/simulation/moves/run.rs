@@ -2,6 +2,7 @@
 //! Every fourth seed has one request, no faults and no repairs.
 
 mod healing;
+mod placement;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -14,13 +15,13 @@ use ottla_common::cluster_tree::{
 use ottla_common::types::BrokerId;
 use ottla_moves::balance;
 use ottla_moves::drain::{self, NewDrain};
-use ottla_moves::healing::{HealingInput, Timers};
+use ottla_moves::healing::{CrashLoops, HealingInput, Timers};
 use ottla_moves::limits::MOVES_MAX;
 use ottla_moves::round::{self, Round};
 use ottla_moves::stalls::Stalls;
 use ottla_moves::survey::MeasuredLog;
 
-use crate::cluster::{Broker, Cluster, LIMITS, Size, index};
+use crate::cluster::{Broker, Cluster, SHORT_PERCENT, Size, index, lasting};
 
 const STEP_MS: u64 = 10_000;
 const FAULTY_STEPS: usize = 60;
@@ -46,6 +47,7 @@ pub(crate) struct Run<'a> {
     plans: MovePlans,
     balance: Vec<PlannedPartition>,
     stalls: Stalls,
+    crash_loops: CrashLoops,
     healing: HealingInput,
     /// The moves to each broker since its last fault, or the operator's last request.
     started: BTreeMap<BrokerId, BTreeSet<PartitionKey>>,
@@ -65,6 +67,7 @@ impl<'a> Run<'a> {
             plans: MovePlans::default(),
             balance: Vec::new(),
             stalls: Stalls::default(),
+            crash_loops: CrashLoops::default(),
             healing: HealingInput::default(),
             started: BTreeMap::new(),
             open_racks: 0,
@@ -110,6 +113,7 @@ impl<'a> Run<'a> {
             2 | 3 => {
                 let volume = self.rng.choice(&mut broker.volumes).context("no disk")?;
                 volume.foreign_bytes = self.rng.i64(0..volume.total_bytes / 2);
+                volume.is_disturbed = true;
                 self.started.remove(&id);
             }
             4 | 5 => self.change_controller()?,
@@ -119,6 +123,10 @@ impl<'a> Run<'a> {
                 self.started.clear();
             }
             9 if self.rng.u8(..4) == 0 => self.plans.cancel(Goal::Balance, "the seed says so"),
+            10 if self.rng.u8(..4) == 0 => {
+                broker.has_listener ^= true;
+                self.started.clear();
+            }
             _ => broker.is_up = true,
         }
         Ok(())
@@ -128,6 +136,7 @@ impl<'a> Run<'a> {
     fn change_controller(&mut self) -> anyhow::Result<()> {
         self.plans = MovePlans::decode(&self.plans.encode())?;
         (self.stalls, self.healing.timers) = (Stalls::default(), Timers::default());
+        self.crash_loops = CrashLoops::default();
         Ok(())
     }
 
@@ -158,15 +167,22 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
+    /// Its disks have between a tenth and twice the size of the model's.
     fn add_broker_like(&mut self, id: BrokerId) {
-        let model = self.cluster.brokers[index(id)].clone();
-        self.cluster.brokers.push(Broker { is_up: true, is_cordoned: false, ..model });
+        let mut new = self.cluster.brokers[index(id)].clone();
+        for volume in &mut new.volumes {
+            let tenths = self.rng.i64(1..=20);
+            volume.total_bytes = volume.total_bytes / 10 * tenths;
+            volume.foreign_bytes = volume.foreign_bytes / 10 * tenths;
+        }
+        self.cluster.brokers.push(Broker { is_up: true, is_cordoned: false, ..new });
     }
 
     fn add_and_balance(&mut self, like: BrokerId) -> Result<(), String> {
         self.add_broker_like(like);
         let planned = balance::plan(&self.cluster.survey(), &self.plans);
-        assert!(self.has_faults || planned.is_ok(), "a sound cluster is not balanced: {planned:?}");
+        let is_sound = !self.has_faults && self.cluster.lacked_services().is_empty();
+        assert!(!is_sound || planned.is_ok(), "a sound cluster is not balanced: {planned:?}");
         self.balance = planned?.partitions;
         self.plans.insert(MovePlan {
             goal: Goal::Balance,
@@ -179,7 +195,7 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// Grows the disks, and starts the brokers. One that is being drained stays dead, unless it has
+    /// Grows the disks, and starts the brokers with all listeners. One that is being drained stays dead, unless it has
     /// the last copy of a partition.
     fn repair(&mut self) {
         let partitions = self.cluster.partitions.values();
@@ -189,15 +205,19 @@ impl<'a> Run<'a> {
         for (id, broker) in (0..).map(BrokerId).zip(&mut self.cluster.brokers) {
             broker.is_up |=
                 needed.contains(&id) || self.plans.running_for(Goal::Drain(id)).is_none();
+            broker.has_listener = true;
             broker.volumes.iter_mut().for_each(|volume| volume.total_bytes += 2 * all_bytes);
         }
     }
 
     fn step(&mut self) -> anyhow::Result<Round> {
+        let before = self.cluster.log_bytes(lasting);
         self.cluster.step()?;
+        self.check_nothing_is_deleted(&before)?;
         self.now_ms += STEP_MS;
         let began = Instant::now();
-        let survey = self.cluster.survey();
+        let mut survey = self.cluster.survey();
+        self.crash_loops.observe(&mut survey, self.healing.config, self.now_ms);
         self.stalls.observe(&survey, &self.plans.moves, self.now_ms);
         (self.healing.monotonic_ms, self.healing.wall_ms) =
             (self.now_ms, self.now_ms.cast_signed());
@@ -208,6 +228,26 @@ impl<'a> Run<'a> {
             self.apply(&round)?;
         }
         Ok(round)
+    }
+
+    /// Only moves add to the logs here. `before` has their sizes before they last copied.
+    fn check_nothing_is_deleted(&mut self, before: &[Vec<i64>]) -> anyhow::Result<()> {
+        let (used, expendable) = (self.cluster.log_bytes(lasting), self.cluster.expendable_bytes());
+        let arriving =
+            self.cluster.log_bytes(|held, log| held.state.adding.contains(&log.broker).into());
+        for (id, broker) in self.cluster.brokers.iter_mut().enumerate() {
+            for (disk, volume) in broker.volumes.iter_mut().enumerate() {
+                let is_short = (used[id][disk] + volume.foreign_bytes) * 100
+                    >= volume.total_bytes * SHORT_PERCENT;
+                let has_grown = used[id][disk] > before[id][disk] && !volume.is_disturbed;
+                ensure!(
+                    !(is_short && has_grown && expendable[id][disk] > 0),
+                    "a move has made disk {disk} of broker {id} delete records"
+                );
+                volume.is_disturbed &= arriving[id][disk] > 0;
+            }
+        }
+        Ok(())
     }
 
     fn apply(&mut self, round: &Round) -> anyhow::Result<()> {
@@ -222,9 +262,8 @@ impl<'a> Run<'a> {
         for partition in partitions.values_mut().filter(|held| elected.contains(&held.name)) {
             partition.state.leader = Some(partition.state.replicas[0]);
         }
-        let mut final_bytes = self.cluster.log_bytes(|partition, _| partition.bytes);
-        let moves = round.plans.moves.iter();
-        for moved in moves.filter(|moved| round.reassignments.contains_key(&moved.partition)) {
+        let mut final_bytes = self.cluster.log_bytes(|partition, _| partition.lasting_bytes());
+        for moved in round.started() {
             let started = self.start(moved, &mut final_bytes[index(moved.to)]);
             started.with_context(|| format!("{moved:?}"))?;
         }
@@ -248,14 +287,22 @@ impl<'a> Run<'a> {
         ensure!(self.cluster.count_racks(&moved.replicas) >= racks, "it costs a rack");
         let broker = &self.cluster.brokers[index(moved.to)];
         ensure!(broker.is_up && !broker.is_cordoned, "the broker takes no replicas");
+        let running =
+            moved.replicas_before().into_iter().map(|id| &self.cluster.brokers[index(id)]);
+        let (with, without): (Vec<_>, Vec<_>) =
+            running.filter(|it| it.is_up).partition(|it| it.has_listener);
+        let is_expected =
+            with.len() > without.len() || self.cluster.lacked_services().contains_key(&moved.to);
+        ensure!(broker.has_listener || !is_expected, "the broker lacks the listener");
+        let (limit_percent, has_floor) = (self.cluster.limit_percent(), self.cluster.has_floor());
         let partition =
             self.cluster.partitions.get_mut(&moved.partition).context("no partition")?;
         let disk: usize = moved.log_dir.parse()?;
-        partition.logs.push(MeasuredLog { broker: moved.to, disk, bytes: 0 });
-        final_bytes[disk] += partition.bytes;
+        partition.logs.push(MeasuredLog { broker: moved.to, disk, bytes: 0, evictable_bytes: 0 });
+        final_bytes[disk] += partition.lasting_bytes();
         let volume = &broker.volumes[disk];
-        let limit = volume.total_bytes / 100 * LIMITS.disk_max_percent;
-        let is_negligible = final_bytes[disk] <= volume.total_bytes / 1000;
+        let limit = volume.total_bytes / 100 * limit_percent;
+        let is_negligible = !has_floor && final_bytes[disk] <= volume.total_bytes / 1000;
         ensure!(
             is_negligible || final_bytes[disk] + volume.foreign_bytes <= limit,
             "it fills the disk"
@@ -266,8 +313,8 @@ impl<'a> Run<'a> {
     fn is_reached(&self, goal: Goal) -> bool {
         let partitions = &self.cluster.partitions;
         match goal {
-            // These also end when nothing more fits.
-            Goal::Relieve(_) | Goal::Fill(_) => true,
+            // These also end when nothing more can move. `placement` checks their outcome.
+            Goal::Relieve(_) | Goal::Fill(_) | Goal::Spread => true,
             Goal::Drain(id) | Goal::Replace(id) => {
                 partitions.values().all(|held| !held.state.replicas.contains(&id))
             }

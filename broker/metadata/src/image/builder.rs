@@ -504,6 +504,9 @@ impl ImageBuilder {
 
     fn finish(mut self, zxid: Zxid) -> (MetadataImage, Delta, Vec<(String, InvalidValue)>) {
         self.image.zxid = zxid;
+        if self.delta.brokers {
+            self.image.compare_services();
+        }
         for (name, id) in std::mem::take(&mut self.removed_topics) {
             if self.image.topic(&name).is_none() && !self.image.deleted_topics.contains_key(&id) {
                 let what = "was removed, but the topic was not deleted".to_owned();

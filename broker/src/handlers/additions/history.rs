@@ -5,6 +5,7 @@
 //! DescribeConfigs. What the client may not see is left out as if it did not exist.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_common::clock::{monotonic_ms, wall_time_ms};
@@ -119,6 +120,11 @@ fn report(context: &Context, query: &HistoryQuery) -> HistoryReport {
     let is_fault_shown = |topic: Option<&str>| topic.map_or(asker.is_privileged, is_shown);
     report.faults = DataFaults::of(&context.parts).listed(is_fault_shown);
     report.backlogs = asker.backlogs();
+    if context.image.controller == Some(context.parts.broker_id) {
+        let image = &context.image;
+        report.misplacements.extend(image.brokers.keys().filter_map(|id| image.lack_of(*id)));
+        report.misplacements.extend(image.lack_of_racks(is_shown));
+    }
     if asker.is_privileged {
         let replicas = &context.parts.replicas;
         report.dirs = replicas.logs().dirs().iter().map(|dir| asker.dir(dir)).collect();
@@ -304,7 +310,7 @@ impl Asker<'_> {
         parts.dynamic.topic(image, topic).retention_min_ms >= 0
     }
 
-    fn dir(&self, dir: &LogDir) -> DirReport {
+    fn dir(&self, dir: &Arc<LogDir>) -> DirReport {
         let (history, now_ms) = (&self.context.parts.metrics.history, now_ms());
         let partitions = self.context.parts.replicas.all();
         let (mut topics, mut growth_span_ms) = (BTreeMap::<&str, f64>::new(), 0);
@@ -327,17 +333,21 @@ impl Asker<'_> {
         growing.sort_by_key(|(_, rate)| std::cmp::Reverse(*rate));
         growing.truncate(GROWING_MAX);
         let with_floor = topics.iter().filter(|(topic, _)| self.has_floor(topic));
-        let (total_bytes, usable_bytes) = dir.volume_bytes_unless_stalled().unzip();
+        let space = self.context.parts.retention.space(dir);
+        let inodes = space.and_then(|space| space.volume.inodes);
         DirReport {
             path: dir.path().display().to_string(),
-            total_bytes,
-            usable_bytes,
+            total_bytes: space.map(|space| space.volume.total_bytes),
+            usable_bytes: space.map(|space| space.volume.free_bytes),
+            reclaimable_bytes: space.map_or(0, |space| space.reclaimable_bytes),
+            total_inodes: inodes.map(|inodes| inodes.total),
+            free_inodes: inodes.map(|inodes| inodes.free),
             offline_reason: dir.offline_reason(),
             is_full: dir.space().is_short(),
             stalled_ms: dir.health().is_stalled().then(|| dir.waiting_ms()),
             slow_sync_ms: dir.health().slow_sync_ms(),
             trash_bytes: dir.trash().size_bytes(),
-            expendable_bytes: self.context.parts.retention.expendable_bytes(dir.path()),
+            expendable_bytes: space.map_or(0, |space| space.expendable_bytes),
             growth_bytes_per_second: rate(topics.values().sum()),
             growth_span_ms,
             floor_growth_bytes_per_second: rate(with_floor.map(|(_, bytes)| *bytes).sum()),

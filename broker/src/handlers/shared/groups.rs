@@ -129,17 +129,21 @@ where
     R: ApiResponse,
 {
     let answer = context.answer();
-    Ok(Reply::Later(Box::pin(async move {
-        let mut done = Vec::with_capacity(pending.len());
-        for (key, pending) in pending {
-            let result = match pending {
-                Ok(committing) => committing.wait().await,
-                Err(error) => Err(error),
-            };
-            done.push((key, result));
-        }
-        answer.encode(respond(done))
-    })))
+    Ok(Reply::Later(Box::pin(async move { answer.encode(respond(wait_for_all(pending).await)) })))
+}
+
+pub(crate) async fn wait_for_all<K, T>(
+    pending: Vec<(K, Pending<T>)>,
+) -> Vec<(K, Result<T, ErrorCode>)> {
+    let mut done = Vec::with_capacity(pending.len());
+    for (key, pending) in pending {
+        let result = match pending {
+            Ok(committing) => committing.wait().await,
+            Err(error) => Err(error),
+        };
+        done.push((key, result));
+    }
+    done
 }
 
 /// Replies once the group has answered. This may take as long as a rebalance, so the request's

@@ -3,12 +3,14 @@
 //!
 //! - raises leader epochs that are below those of the logs, and reclaims partitions that wait for a
 //!   log that has come back ([`corrections`]);
+//! - adds this broker to partitions that have moved here without the tree's knowledge ([`claims`]);
 //! - reports the logs of partitions without a leader, so that the most complete one is elected, and
 //!   the topics that the tree has lost;
 //! - reports the logs of eligible replicas that cannot reach their leader, and may take over;
 //! - tells the operator what is wrong with the metadata, and what elections wait for
 //!   ([`warnings`]).
 
+mod claims;
 mod corrections;
 mod warnings;
 
@@ -17,7 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
-use ottla_common::cluster_tree::{Condition, LogHistory, LogReport, ReportedLog};
+use ottla_common::cluster_tree::{Condition, LogHistory, LogReport, RESTORED_PATH, ReportedLog};
 use ottla_common::coordination::client::{Client, CoordinationClientError};
 use ottla_common::problems::Problems;
 use ottla_common::shutdown::Shutdown;
@@ -25,8 +27,9 @@ use ottla_common::types::{BrokerEpoch, BrokerId, TopicPartition, Zxid};
 use ottla_metadata::image::{MetadataImage, PartitionImage, TopicChange, TopicImage};
 use ottla_metadata::watcher::ImageHandle;
 use tokio::sync::watch;
-use tracing::debug;
+use tracing::{debug, warn};
 
+use self::claims::{CLAIMS_MAX, Claim};
 use self::corrections::Correction;
 use super::directories::{position_of, put};
 use super::resignation::LogAtStart;
@@ -54,6 +57,8 @@ pub(crate) struct LogAudit {
     /// The replicas that have not been in sync under a leader since the start, or since they were
     /// found to be newer than the tree.
     unconfirmed: BTreeMap<TopicPartition, LogAtStart>,
+    /// The logs of the start that no image has assigned to this broker yet.
+    unassigned: BTreeSet<TopicPartition>,
     /// The partitions with a replica here and no leader.
     leaderless: BTreeSet<TopicPartition>,
     /// The last image for which all corrections were made.
@@ -62,7 +67,8 @@ pub(crate) struct LogAudit {
 
 impl LogAudit {
     pub(crate) fn new(inputs: AuditInputs, at_start: BTreeMap<TopicPartition, LogAtStart>) -> Self {
-        Self { inputs, unconfirmed: at_start, leaderless: BTreeSet::new(), seen: Arc::default() }
+        let (unassigned, leaderless) = (at_start.keys().cloned().collect(), BTreeSet::new());
+        Self { inputs, unconfirmed: at_start, unassigned, leaderless, seen: Arc::default() }
     }
 
     /// Runs until shutdown.
@@ -116,7 +122,51 @@ impl LogAudit {
             stream::iter(writes).buffer_unordered(WRITES_IN_FLIGHT_MAX).collect().await;
         written.into_iter().collect::<Result<(), _>>()?;
         self.seen = image.clone();
+        self.claim_moved(&image).await?;
         self.publish(&image).await
+    }
+
+    async fn claim_moved(&mut self, image: &MetadataImage) -> Result<(), CoordinationClientError> {
+        let AuditInputs { client, broker_id, replicas, .. } = &self.inputs;
+        let is_restored = image.flaws.concern(RESTORED_PATH);
+        let mut due: BTreeMap<Arc<str>, Vec<Claim>> = BTreeMap::new();
+        self.unassigned.retain(|name| {
+            let (Some(found), Some(_)) =
+                (self.unconfirmed.get_mut(name), replicas.logs().any_log(name))
+            else {
+                return false;
+            };
+            let topic = image.topic(&name.topic).filter(|topic| topic.id == found.topic_id);
+            let Some(state) = topic.and_then(|topic| topic.partition(name.partition)) else {
+                return true;
+            };
+            if state.replicas.contains(broker_id) {
+                return false;
+            }
+            let Some(leader_epoch) = found.leader_epoch else { return false };
+            let claim = Claim { partition: name.partition, leader_epoch };
+            // A mistyped assignment is the operator's to mend.
+            if claim.is_due(state, is_restored) && !image.flaws.concern_replicas_of(&name.topic) {
+                found.history = LogHistory::AheadOfTree;
+                due.entry(name.topic.clone()).or_default().push(claim);
+            }
+            true
+        });
+        for (name, mut claims) in due {
+            let Some(topic) = image.topic(&name) else { continue };
+            claims.truncate(CLAIMS_MAX);
+            match client.multi(claims::ops(topic, &claims, *broker_id)).await {
+                Ok(_) => warn!(
+                    topic = %name, partitions = claims.len(),
+                    "this broker has logs that are newer than their partitions' states, as after a \
+                     restore of the coordinators: joined their replicas. The most complete will lead"
+                ),
+                // The next image shows the change that was faster.
+                Err(error) if error.refusal().is_some() && error.is_lost_race_behind(0) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
     }
 
     /// Takes note of a partition's new state. Returns the write that it calls for.

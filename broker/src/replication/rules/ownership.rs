@@ -4,6 +4,7 @@
 //! positive evidence that its records are not needed or are safe elsewhere. Otherwise it stays as
 //! it is, unserved, and is served again as soon as the tree assigns it to this broker.
 
+use ottla_common::cluster_tree::DiskCondition;
 use ottla_common::types::{BrokerId, TopicId, TopicPartition};
 use ottla_metadata::image::{MetadataImage, PartitionImage};
 
@@ -11,7 +12,8 @@ use ottla_metadata::image::{MetadataImage, PartitionImage};
 pub(crate) enum Ownership {
     /// This broker is a replica.
     Assigned,
-    /// The partition has moved to other brokers, and all of them are in sync.
+    /// The partition has moved to other brokers. All of them are in sync, or at least two are and
+    /// the others' disks are full.
     Moved,
     /// The topic has a tombstone.
     Deleted,
@@ -47,7 +49,13 @@ pub(crate) fn ownership(
             Ownership::Superseded
         }
         Some(partition) if is_same_topic => {
-            let are_all_in_sync = partition.replicas.iter().all(|id| partition.isr.contains(id));
+            // Two full disks would otherwise each keep their old logs for the other one.
+            let is_full = |id: BrokerId| {
+                partition.isr.len() > 1
+                    && image.disk_of(id, topic.id, name.partition) == DiskCondition::Full
+            };
+            let are_all_in_sync =
+                partition.replicas.iter().all(|id| partition.isr.contains(id) || is_full(*id));
             if partition.replicas.contains(&broker_id) {
                 Ownership::Assigned
             } else if is_served_by_others && are_all_in_sync {

@@ -18,7 +18,7 @@ pub(crate) fn preferred(
     let is_in_rack = |id: &BrokerId| {
         let broker =
             image.brokers.get(id).filter(|broker| !broker.shutting_down && !broker.awaits_keys);
-        broker.and_then(|broker| broker.rack.as_deref()) == Some(rack)
+        broker.and_then(|broker| broker.rack.as_deref()) == Some(rack) && !image.lacks_service(*id)
     };
     if is_in_rack(&leader) {
         return None;

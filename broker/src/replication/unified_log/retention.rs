@@ -37,6 +37,7 @@ pub(super) struct RetentionState {
 struct Pressure {
     remote_risk: RemoteRisk,
     evicts_until_ms: u64,
+    can_evict: bool,
     /// The age of the last segment that went early, and when it is forgotten.
     early: Option<(i64, u64)>,
 }
@@ -132,6 +133,30 @@ impl<'a> LogRetention<'a> {
     /// Of the first record on disk that has one. Waits for the disk.
     pub(crate) fn first_timestamp_ms(&self) -> Option<i64> {
         Some(self.log.local().offset_for_timestamp(0).ok()??.timestamp)
+    }
+
+    /// Whether the configs, the metadata and the bucket would let an eviction succeed now.
+    pub(crate) fn set_can_evict(&self, can_evict: bool) {
+        self.log.retention.pressure.lock().can_evict = can_evict;
+    }
+
+    /// The bytes on disk that the bucket has too, and that go when the disk needs room. Those of a
+    /// partly uploaded segment are estimated from its offsets. Never waits for the disk.
+    pub(crate) fn evictable_bytes(&self) -> u64 {
+        let can_evict = self.log.retention.pressure.lock().can_evict;
+        let Some(pointer) = self.log.pointer().filter(|it| can_evict && it.is_tiered) else {
+            return 0;
+        };
+        let (log, all) =
+            (self.log.local(), RetentionLimits { max_bytes: Some(0), ..Default::default() });
+        let (mut start, mut bytes) = (log.local_start_offset(), 0);
+        for (span, _) in log.estimate_deletable(all, 0) {
+            let offsets = span.end_offset.saturating_sub(start).max(1);
+            let uploaded = pointer.end_offset.saturating_sub(start).clamp(0, offsets);
+            let part = i128::from(span.bytes) * i128::from(uploaded) / i128::from(offsets);
+            (start, bytes) = (span.end_offset, bytes + part);
+        }
+        u64::try_from(bytes).unwrap_or(0)
     }
 
     pub(crate) fn request_eviction(&self) {

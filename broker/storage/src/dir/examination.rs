@@ -8,6 +8,7 @@ use tracing::debug;
 
 use super::log_dirs::LogDir;
 use crate::disk::files::SECTOR_BYTES;
+use crate::disk::usage::VolumeUsage;
 
 /// Has this name only for a moment.
 const PROBE_FILE: &str = "disk-probe.tmp";
@@ -20,8 +21,8 @@ impl LogDir {
     }
 
     /// For requests. On a stalled network file system, each would leave a thread hanging.
-    pub fn volume_bytes_unless_stalled(&self) -> Option<(u64, u64)> {
-        if self.health().is_stalled() { None } else { self.volume_bytes() }
+    pub fn volume_usage_unless_stalled(&self) -> Option<VolumeUsage> {
+        if self.health().is_stalled() { None } else { self.volume_usage() }
     }
 
     /// For how long the oldest call to the disk has been waiting, at least.

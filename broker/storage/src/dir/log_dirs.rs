@@ -26,6 +26,7 @@ use crate::disk::disk_space::DiskSpace;
 use crate::disk::files::{FileSystem, Syncing};
 use crate::disk::reserve::SpaceReserve;
 use crate::disk::trash::Trash;
+use crate::disk::usage::VolumeUsage;
 use crate::disk::volume::Volume;
 use crate::error::StorageError;
 use crate::formats::meta_properties::MetaProperties;
@@ -278,7 +279,7 @@ impl LogDir {
     }
 
     fn free_bytes(&self) -> u64 {
-        self.volume_bytes().map_or(0, |(_, free_bytes)| free_bytes)
+        self.volume_usage().map_or(0, |usage| usage.free_bytes)
     }
 
     /// After a log could not be opened or created. That concerns this log alone: if the disk has
@@ -344,9 +345,9 @@ impl LogDir {
         self.journal.retire_gently(lap).inspect_err(|error| self.fail(error))
     }
 
-    /// Total and usable bytes of the volume.
-    pub fn volume_bytes(&self) -> Option<(u64, u64)> {
-        self.file_system.volume_bytes(&self.path).ok()
+    /// Waits for the disk.
+    pub fn volume_usage(&self) -> Option<VolumeUsage> {
+        self.file_system.volume_usage(&self.path).ok()
     }
 
     /// Whether the last run ended cleanly. Removes the mark, which only the next clean stop writes

@@ -18,9 +18,14 @@ const SPARE_SHARE: u64 = 4;
 const NEGLIGIBLE_SHARE: u64 = 1000;
 
 impl LogDir {
+    /// The total and the free bytes. Fewer count as free if the inodes are scarcer.
+    pub fn scarcest_bytes(&self) -> Option<(u64, u64)> {
+        self.volume_usage().map(|usage| (usage.total_bytes, usage.scarcest_free_bytes()))
+    }
+
     /// The bytes that have to be freed before space is no longer low.
     pub(crate) fn lacking_bytes(&self) -> u64 {
-        let Some((total, free)) = self.volume_bytes() else { return 0 };
+        let Some((total, free)) = self.scarcest_bytes() else { return 0 };
         (total / LOW_SHARE).min(LOW_BYTES_MAX).saturating_sub(free)
     }
 
@@ -56,12 +61,12 @@ impl LogDir {
 
     /// Whether new logs should rather go to another directory.
     pub(crate) fn is_filling(&self) -> bool {
-        self.volume_bytes().is_some_and(|(total, free)| free < total / SPARE_SHARE)
+        self.scarcest_bytes().is_some_and(|(total, free)| free < total / SPARE_SHARE)
     }
 
     pub(crate) fn free_spare_replicas(&self) {
         let spare = self.trash().spare_bytes();
-        let Some((total, free)) = (spare > 0).then(|| self.volume_bytes()).flatten() else {
+        let Some((total, free)) = (spare > 0).then(|| self.scarcest_bytes()).flatten() else {
             return;
         };
         let removed = self.file_system().background().removed_bytes();

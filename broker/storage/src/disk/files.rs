@@ -24,7 +24,9 @@ use super::bad_blocks::FILLER;
 use super::folder_names::parse_folder;
 use super::open_files::{OpenFiles, Slot};
 use super::page_cache;
+use super::preallocation::{Preallocation, allocated_bytes};
 use super::sync_times::SyncTimes;
+use super::usage::{Inodes, VolumeUsage};
 use super::write_back::WriteBack;
 use crate::error::{UnreadableFile, is_too_many_open};
 use failed_reads::Owner;
@@ -113,6 +115,7 @@ pub struct FileSystem {
     sync_times: Arc<SyncTimes>,
     activity: Arc<DiskActivity>,
     background: Arc<BackgroundWork>,
+    preallocation: Arc<Preallocation>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -139,7 +142,8 @@ impl FileSystem {
 
     /// A copy that keeps its calls and its background work apart from those of other copies.
     pub(crate) fn for_one_disk(&self) -> Self {
-        Self { activity: Arc::default(), background: Arc::default(), ..self.clone() }
+        let (activity, background, preallocation) = Default::default();
+        Self { activity, background, preallocation, ..self.clone() }
     }
 
     pub(crate) fn activity(&self) -> &DiskActivity {
@@ -415,14 +419,34 @@ impl FileSystem {
         self.open_files.count()
     }
 
-    /// Total and usable bytes of the volume of a folder.
-    pub fn volume_bytes(&self, path: &Path) -> io::Result<(u64, u64)> {
-        if let Some(simulated) = self.hook.as_ref().and_then(|hook| hook.volume_bytes(path)) {
-            return Ok(simulated);
+    /// Total and usable bytes of the volume of a folder, as it reports them.
+    pub(crate) fn volume_bytes(&self, path: &Path) -> io::Result<(u64, u64)> {
+        self.reported_usage(path).map(|usage| (usage.total_bytes, usage.free_bytes))
+    }
+
+    pub(crate) fn volume_usage(&self, path: &Path) -> io::Result<VolumeUsage> {
+        let usage @ VolumeUsage { total_bytes, free_bytes, .. } = self.reported_usage(path)?;
+        let Some(ahead) = self.preallocation.bytes(total_bytes, free_bytes) else {
+            return Ok(usage);
+        };
+        // Blocks that were taken back during the measurement must not count as used.
+        let free_bytes = free_bytes.max(self.reported_usage(path)?.free_bytes);
+        Ok(VolumeUsage { free_bytes: total_bytes.min(free_bytes + ahead), ..usage })
+    }
+
+    fn reported_usage(&self, path: &Path) -> io::Result<VolumeUsage> {
+        let simulated = self.hook.as_ref().and_then(|hook| hook.volume_bytes(path));
+        if let Some((total_bytes, free_bytes)) = simulated {
+            return Ok(VolumeUsage { total_bytes, free_bytes, inodes: None });
         }
         let volume = rustix::fs::statvfs(path)?;
-        let total = volume.f_blocks.saturating_mul(volume.f_frsize);
-        Ok((total, volume.f_bavail.saturating_mul(volume.f_frsize)))
+        let inodes = Inodes { total: volume.f_files, free: volume.f_favail };
+        Ok(VolumeUsage {
+            total_bytes: volume.f_blocks.saturating_mul(volume.f_frsize),
+            free_bytes: volume.f_bavail.saturating_mul(volume.f_frsize),
+            // Network file systems may report any numbers.
+            inodes: (inodes.total > 0 && inodes.free <= inodes.total).then_some(inodes),
+        })
     }
 }
 
@@ -674,6 +698,7 @@ impl DataFile {
         end: u64,
     ) -> Result<(), AppendFailure> {
         let bytes: u64 = buffers.iter().map(|buffer| buffer.len() as u64).sum();
+        self.file_system.preallocation.note_append(&self.slot, &self.path, || self.handle().ok());
         self.write_all_vectored_at(buffers, end).map_err(|source| {
             // A file that could not be opened was not written to.
             let is_undone = is_too_many_open(&source)
@@ -701,11 +726,12 @@ impl DataFile {
     }
 
     /// Reserves disk space for `length` bytes without changing the file's length. Returns false on
-    /// systems that cannot do this.
+    /// systems that cannot do this, or only pretend to, as ZFS does.
     pub fn reserve(&self, length: u64) -> io::Result<bool> {
         let _call = self.file_system.begin_call();
         self.file_system.before(FileOperation::Reserve, &self.path)?;
-        platform().reserve(&*self.handle()?, length)
+        let file = self.handle()?;
+        Ok(platform().reserve(&file, length)? && allocated_bytes(&file.metadata()?) >= length)
     }
 
     /// Keeps data that an earlier run failed to write from passing for data on disk.

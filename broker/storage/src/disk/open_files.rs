@@ -58,6 +58,8 @@ pub(crate) struct Slot {
     state: Mutex<State>,
     /// The file's key in the queue, if it is open.
     place: AtomicU64,
+    /// Whether `preallocation` lists it.
+    is_growing: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -116,7 +118,8 @@ impl OpenFiles {
             ended: 0,
             synced: 0,
         };
-        let slot = Arc::new(Slot { state: Mutex::new(state), place: AtomicU64::new(0) });
+        let slot =
+            Arc::new(Slot { state: Mutex::new(state), place: 0.into(), is_growing: false.into() });
         self.note_open(&slot);
         slot
     }
@@ -192,6 +195,11 @@ impl OpenFiles {
 }
 
 impl Slot {
+    /// Returns the earlier value.
+    pub(super) fn set_growing(&self, is_growing: bool) -> bool {
+        self.is_growing.swap(is_growing, Ordering::Relaxed)
+    }
+
     /// Takes the file out to be closed, if it is not in use and can be opened again. A recently
     /// used file is spared once.
     fn take_idle(&self) -> Option<Arc<File>> {

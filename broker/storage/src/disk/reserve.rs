@@ -5,7 +5,8 @@
 //! of producers are refused until there is room to take it again.
 //!
 //! The file has the length 0 and only owns blocks, so it costs no writes, and nothing in a backup.
-//! Where the system does not offer that, it is filled with zeros.
+//! Where the system does not offer that, it is filled with random bytes, which no file system can
+//! compress or share.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -89,7 +90,9 @@ impl SpaceReserve {
             return Ok(());
         }
         let missing = usize::try_from(size.wanted - size.held).map_err(io::Error::other)?;
-        file.write_all_at(&vec![0; missing], size.held)?;
+        let mut noise = vec![0; missing];
+        fastrand::fill(&mut noise);
+        file.write_all_at(&noise, size.held)?;
         file.sync_data()
     }
 

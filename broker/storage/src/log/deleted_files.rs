@@ -12,6 +12,7 @@ use crate::disk::files::FileSystem;
 struct DeletedFile {
     due_ms: i64,
     path: PathBuf,
+    bytes: u64,
 }
 
 #[derive(Debug, Default)]
@@ -23,7 +24,16 @@ impl DeletedFiles {
     /// `due_ms` is the wall time of the removal; 0 for the next call of
     /// [`DeletedFiles::remove_due`].
     pub(crate) fn add(&self, paths: impl IntoIterator<Item = PathBuf>, due_ms: i64) {
-        self.files.lock().extend(paths.into_iter().map(|path| DeletedFile { due_ms, path }));
+        let measured = |path: PathBuf| {
+            let bytes = path.metadata().map_or(0, |found| found.len());
+            DeletedFile { due_ms, path, bytes }
+        };
+        let added: Vec<_> = paths.into_iter().map(measured).collect();
+        self.files.lock().extend(added);
+    }
+
+    pub(crate) fn bytes(&self) -> u64 {
+        self.files.lock().iter().map(|file| file.bytes).sum()
     }
 
     /// Removes the files that are due; `delay_ms` is `file.delete.delay.ms`. Does not retry a

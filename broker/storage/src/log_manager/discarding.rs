@@ -161,7 +161,9 @@ impl LogManager {
             return 0;
         }
         let removed = dir.file_system().background().removed_bytes();
-        self.deleted_log_bytes(dir) + dir.trash().spare_bytes() + removed
+        let logs = self.logs_in(dir);
+        let segments: u64 = logs.iter().map(|log| log.segments().deleted().bytes()).sum();
+        segments + self.deleted_log_bytes(dir) + dir.trash().spare_bytes() + removed
     }
 
     /// What deleted logs take while they wait for their readers.

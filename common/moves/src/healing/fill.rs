@@ -106,13 +106,9 @@ impl<'a> Fills<'a> {
         let most_free = open.iter().filter_map(|id| free_percent(*id)).max().unwrap_or(0);
         let receivers = loads.brokers.iter().filter_map(|(&id, load)| {
             let (replicas, share) = (load.replicas, shares.get(&id).copied().unwrap_or(0));
-            let ceiling = Ceiling {
-                percent: survey.limits.percent_below(FILL_MARGIN_PERCENT),
-                // Otherwise a disk that other files have filled would be relieved and filled in
-                // turn.
-                admits_negligible: free_percent(id) >= Some(most_free - 1),
-            };
-
+            let mut ceiling = survey.ceiling_at(survey.limits.percent_below(FILL_MARGIN_PERCENT));
+            // Otherwise a disk that other files have filled would be relieved and filled in turn.
+            ceiling.admits_negligible &= free_percent(id) >= Some(most_free - 1);
             (2 * replicas < share || plans.running_for(Goal::Fill(id)).is_some())
                 .then_some(Receiver { id, replicas, share, ceiling })
         });
@@ -162,6 +158,10 @@ impl<'a> Fills<'a> {
             }
             let best = topic.take_best(|partition| {
                 let candidate = self.best_candidate(partition, receiver, loads)?;
+                if let Some(service) = self.survey.lacked_by(to, partition) {
+                    choice.obstacles.add(Obstacle::CannotServe(to, service.to_owned()), partition);
+                    return None;
+                }
                 if loads.brokers.get(&to)?.place_for(partition, receiver.ceiling).is_none() {
                     choice.full_at = Some(receiver.ceiling.percent);
                     return None;

@@ -14,10 +14,13 @@ pub(super) fn of_brokers(survey: &Survey, plans: &MovePlans) -> Vec<String> {
     let limit = Ceiling { admits_negligible: disks.all(|disk| disk.room(0, limit) < 0), ..limit };
     let mut notes = Vec::new();
     for (&id, broker) in &survey.brokers {
-        let full = broker.disks.iter().filter(|disk| disk.room(0, limit) < 0);
+        let full = broker.disks.iter().filter(|disk| disk.needs_attention(limit));
         notes.extend(full.map(|disk| of_full_disk(id, disk)));
         notes.extend(broker.unmeasured_disks().map(|disk| {
             format!("the disk of {} on broker {id} does not report its size", disk.log_dir)
+        }));
+        notes.extend(broker.lacked_service.iter().map(|service| {
+            format!("broker {id} lacks {service}, which most others have, and gets no replicas")
         }));
         let mut ended = plans.plans.iter().filter(|plan| plan.state == PlanState::Done);
         let is_replaced =
@@ -40,6 +43,10 @@ pub(super) fn of_brokers(survey: &Survey, plans: &MovePlans) -> Vec<String> {
 }
 
 fn of_full_disk(id: BrokerId, disk: &Disk) -> String {
+    if disk.lacks_inodes() {
+        let (dir, percent) = (&disk.log_dir, disk.inodes_used_percent);
+        return format!("the disk of {dir} on broker {id} has used {percent} % of its inodes");
+    }
     let other_bytes = (disk.total_bytes - disk.free_bytes - disk.log_bytes).max(0);
     format!(
         "the disk of {} on broker {id} is {} % full, with {} of logs and {} of other files, which \

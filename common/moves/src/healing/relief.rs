@@ -14,7 +14,7 @@ use crate::limits::{RELIEF_MARGIN_PERCENT, REPLICA_OVERHEAD_BYTES};
 use crate::load::Loads;
 use crate::obstacles::Obstacle;
 use crate::queue::{Queue, ReadyMove};
-use crate::survey::{Ceiling, Disk, Survey, SurveyedPartition};
+use crate::survey::{Availability, Ceiling, Disk, Survey, SurveyedPartition};
 
 struct FullDisk<'a> {
     broker: BrokerId,
@@ -84,9 +84,9 @@ impl<'a> Reliefs<'a> {
             for log in &partition.logs {
                 let Some(full) = disks.get_mut(&(log.broker, log.disk)) else { continue };
                 if partition.replicas.contains(&log.broker) {
-                    full.staying.push((partition, log.bytes));
+                    full.staying.push((partition, log.lasting_bytes()));
                 } else {
-                    full.leaving_bytes += log.bytes;
+                    full.leaving_bytes += log.lasting_bytes();
                 }
             }
         }
@@ -94,13 +94,13 @@ impl<'a> Reliefs<'a> {
     }
 
     /// Few large replicas rather than many small ones, but none that is far too large if the others
-    /// suffice. Empty ones stay, unless other files alone fill the disk.
+    /// suffice. Empty ones stay, unless other files or their inodes fill the disk.
     fn in_order(&self, full: &FullDisk<'a>) -> Vec<(&'a SurveyedPartition, i64)> {
         let (mut replicas, excess) = (full.staying.clone(), full.excess(self.target));
         let sum_up_to = |bytes_max: i64| -> i64 {
             full.staying.iter().map(|(_, bytes)| *bytes).filter(|bytes| *bytes <= bytes_max).sum()
         };
-        if sum_up_to(i64::MAX) >= full.excess(self.limit) {
+        if sum_up_to(i64::MAX) >= full.excess(self.limit) && !full.disk.lacks_inodes() {
             replicas.retain(|(_, bytes)| *bytes >= REPLICA_OVERHEAD_BYTES);
         }
         let small_ones_suffice = sum_up_to(2 * excess) >= excess;
@@ -125,7 +125,8 @@ impl<'a> Reliefs<'a> {
             let ceiling = Ceiling::strict(if is_urgent { self.limit } else { self.target });
             let obstacle = queue.obstacle_to_healing(partition, from);
             let receivers = roomy.iter().filter(|_| obstacle.is_none()).filter_map(|&to| {
-                let load = loads.brokers.get(&to)?;
+                let can_serve = self.survey.lacked_by(to, partition).is_none();
+                let load = loads.brokers.get(&to).filter(|_| can_serve)?;
                 let place = load.place_for(partition, ceiling)?;
                 let racks_gained = self.survey.racks_gained(partition, from, to)?;
                 Some((Reverse(racks_gained), load.has_stall, Reverse(place.room), to))
@@ -142,8 +143,8 @@ impl<'a> Reliefs<'a> {
             }
         }
         // On a workstation, all brokers share a disk that other files have filled.
-        let is_negligible = full.disk.room(0, self.survey.limits.ceiling()) >= 0;
-        if has_moves || full.excess(self.limit) <= 0 || is_negligible {
+        let ceiling = Ceiling { admits_negligible: true, ..self.survey.ceiling() };
+        if has_moves || full.excess(self.limit) <= 0 || !full.disk.needs_attention(ceiling) {
             return;
         }
         let mut unknown = open.clone();
@@ -152,10 +153,18 @@ impl<'a> Reliefs<'a> {
         for (obstacle, partition) in held {
             let could_take =
                 |to: &&BrokerId| self.survey.racks_gained(partition, from, **to).is_some();
-            let obstacle = match (open.iter().find(could_take), obstacle) {
-                (None, _) => Obstacle::NoReceiver(self.survey.rack(from).map(Into::into)),
-                (Some(_), Some(obstacle)) => obstacle,
-                (Some(_), None) => unknown
+            let lacking = |to: &BrokerId| {
+                let service = self.survey.lacked_by(*to, partition)?.to_owned();
+                Some(Obstacle::CannotServe(*to, service))
+            };
+            let unserving = self.survey.brokers.iter().filter(|(_, broker)| {
+                broker.availability == Availability::Up && !broker.is_cordoned
+            });
+            let unserving = unserving.map(|(id, _)| id).filter(could_take).find_map(lacking);
+            let obstacle = match (open.iter().find(could_take), obstacle, unserving) {
+                (Some(_), Some(obstacle), _) | (_, _, Some(obstacle)) => obstacle,
+                (None, ..) => Obstacle::NoReceiver(self.survey.rack(from).map(Into::into)),
+                (Some(_), None, None) => unknown
                     .iter()
                     .find(could_take)
                     .map_or(Obstacle::OthersFull(self.target), |to| Obstacle::Awaited(*to)),

@@ -1,6 +1,8 @@
 //! Chosen cases of healing. The simulator in `tests/simulation/moves` has random ones.
 #![allow(clippy::indexing_slicing)]
 
+use ottla_common::types::BrokerEpoch;
+
 use super::*;
 use crate::round::Round;
 use crate::survey::MeasuredLog;
@@ -54,7 +56,7 @@ impl Site {
     }
 
     fn use_disk(&mut self, id: i32, percent: i64) {
-        let log = MeasuredLog { broker: BrokerId(id), disk: 0, bytes: GB };
+        let log = MeasuredLog { broker: BrokerId(id), disk: 0, bytes: GB, evictable_bytes: 0 };
         let partitions = self.survey.partitions.iter_mut();
         let held = partitions.filter(|partition| partition.replicas.contains(&log.broker));
         let mut log_bytes = 0;
@@ -93,7 +95,7 @@ fn an_absence_outlasts_the_controller_and_time_without_a_quorum_does_not_count()
     site.wait(5);
     site.healing.monotonic_ms += 600 * MINUTE_MS;
     let notes = site.wait(1).healing.notes;
-    assert_eq!(notes, ["broker 3 is down, and is due for replacement in 3 min"]);
+    assert_eq!(notes, ["broker 3 is down, and is due to be replaced in 3 min"]);
     assert_eq!(Vec::from_iter(site.wait(3).reassignments.into_values()), [ids(&[1, 2, 6])]);
     site.broker(3).availability = Availability::Up;
     assert_eq!(site.next_replicas(), [ids(&[1, 2, 3])]);
@@ -256,7 +258,7 @@ fn a_cancelled_drain_does_not_continue_as_a_replacement() {
     site.drain(3).unwrap();
     site.wait(60);
     overrule(&mut site.plans, Goal::Drain(BrokerId(3)), "", 0);
-    assert!(site.round().healing.notes[0].ends_with("due for replacement in 30 min"));
+    assert!(site.round().healing.notes[0].ends_with("due to be replaced in 30 min"));
 }
 
 #[test]
@@ -301,7 +303,12 @@ fn a_replacement_leaves_a_disk_that_stays_stalled() {
     let mut site = Site::healing("aaaa", &[&[1, 4]]);
     site.kill(4);
     assert_eq!(site.wait(30).plans.moves[0].to, BrokerId(2));
-    site.survey.partitions[0].logs.push(MeasuredLog { broker: BrokerId(2), disk: 0, bytes: 1 });
+    site.survey.partitions[0].logs.push(MeasuredLog {
+        broker: BrokerId(2),
+        disk: 0,
+        bytes: 1,
+        evictable_bytes: 0,
+    });
     site.stalls.observe(&site.survey, &site.plans.moves, 0);
     site.stall_disk(2);
     site.stalls.observe(&site.survey, &site.plans.moves, MINUTE_MS);
@@ -320,5 +327,73 @@ fn a_stalled_disk_is_not_called_full() {
     let balance = crate::balance::plan(&site.survey, &site.plans).unwrap_err();
     for text in [relief, balance, site.drain(1).unwrap_err()] {
         assert!(text.contains("has a disk that does not report its size"), "{text}");
+    }
+}
+
+#[test]
+fn healing_that_only_plans_promises_nothing() {
+    let mut site = Site::healing("aaaa", &[&[1, 2, 3][..]; 12]);
+    site.healing.config.mode = HealingMode::Plan;
+    assert!(
+        site.round().healing.notes[0]
+            .ends_with("would be filled in 10 min with cluster.healing=on")
+    );
+    site.kill(3);
+    assert!(site.round().healing.notes[0].contains("would be replaced in 30 min with"));
+}
+
+#[test]
+fn a_disk_with_a_floor_is_relieved_if_another_has_room_and_is_no_problem_if_none_has() {
+    let mut site = Site::healing("aa", &[[&[1][..]; 40], [&[2][..]; 40]].concat());
+    for id in [1, 2] {
+        site.use_disk(id, 83);
+        site.broker(id).disks[0].expendable_bytes = 30 * GB;
+    }
+    let check = site.wait(60).healing;
+    assert!(check.notes.is_empty() && check.proposals.is_empty(), "{check:?}");
+    site.use_disk(2, 40);
+    site.round();
+    assert_eq!(site.finish(), 8);
+}
+
+#[test]
+fn two_replicas_on_full_disks_do_not_wait_for_each_other() {
+    let mut site = Site::healing("abcab", &[&[3, 1, 2]]);
+    site.survey.partitions[0].complete = ids(&[3]);
+    site.use_disk(1, 100);
+    site.use_disk(2, 100);
+    site.round();
+    assert_eq!(site.finish(), 2);
+    assert_eq!(site.survey.partitions[0].replicas, ids(&[3, 4, 5]));
+}
+
+#[test]
+fn a_partition_in_too_few_racks_is_spread_or_its_obstacle_is_named() {
+    let mut site = Site::healing("aabc", &[&[1, 2, 3], &[4, 3, 2]]);
+    site.use_disk(4, 78);
+    let notes = site.wait(7).healing.notes;
+    assert_eq!(notes, ["t-0 could span more racks, and is due to be spread in 3 min"]);
+    let proposal = site.wait(3).healing.proposals.remove(0);
+    assert!(proposal.progress.obstacles[0].contains("disks of rack c beyond 75 %"), "{proposal:?}");
+    site.use_disk(4, 50);
+    site.round();
+    assert_eq!(site.finish(), 1);
+    assert_eq!(site.survey.partitions[0].replicas, ids(&[1, 4, 3]));
+    assert!(site.wait(60).plans.is_idle());
+}
+
+#[test]
+fn a_broker_is_replaced_in_a_crash_loop_but_not_for_restarts_with_lasting_runs() {
+    for (run_minutes, first_move_at) in [(2, Some(32)), (6, None)] {
+        let (mut site, mut crash_loops) = (six_brokers(), CrashLoops::default());
+        let moves = |minute: &u64| {
+            let broker = site.broker(3);
+            broker.epoch = Some(BrokerEpoch((minute / run_minutes).cast_signed()));
+            (broker.availability, broker.crash_loop) = (Availability::Up, None);
+            site.healing.monotonic_ms = minute * MINUTE_MS;
+            crash_loops.observe(&mut site.survey, site.healing.config, minute * MINUTE_MS);
+            !site.next_replicas().is_empty()
+        };
+        assert_eq!((0..120).find(moves), first_move_at);
     }
 }

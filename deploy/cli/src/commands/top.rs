@@ -10,7 +10,7 @@ use ottla_cli_records::waiting::{announced, outlasting};
 use ottla_common::quantities::{count_text, size_text};
 use ottla_operations::lag::{self, GroupLag};
 use ottla_operations::rates::{Rate, Rates, TrafficReading};
-use ottla_operations::status::{Health, survey};
+use ottla_operations::status::{Health, health_of};
 use ottla_operations::topics;
 use serde::Serialize;
 use serde_json::Value;
@@ -76,8 +76,7 @@ async fn show(context: &Context, arguments: &ClusterTopArguments) -> anyhow::Res
             if rounds == u64::MAX { outlasting(read).await? } else { read().await? };
         let rates = counters.rates_since(&earlier, arguments.limit);
         earlier = counters;
-        let (_, health) = survey(&topics);
-        let Health { partitions, offline, under_replicated, .. } = health;
+        let Health { partitions, offline, under_replicated, .. } = health_of(&admin, topics).await;
         let time_limit = Duration::from_millis(arguments.interval_ms.max(1_000));
         let groups = lag::largest(&admin, arguments.limit, time_limit).await;
         let sample = Sample { rates, partitions, offline, under_replicated, groups };

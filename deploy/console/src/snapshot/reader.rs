@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use ottla_client::admin::Admin;
+use ottla_client::admin::{Admin, OngoingReassignment};
 use ottla_client::cluster::{
     ClusterMetadata, EARLIEST_TIMESTAMP, Isolation, LATEST_TIMESTAMP, TopicMetadata,
 };
@@ -17,8 +17,8 @@ use ottla_operations::bucket::BucketStatus;
 use ottla_operations::connect::ConnectClient;
 use ottla_operations::health::HealthProblem;
 use ottla_operations::losses::{Freshness, Losses};
-use ottla_operations::mirror;
 use ottla_operations::rates::{Rate, TrafficReading};
+use ottla_operations::{mirror, status};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::describe_log_dirs::response::DescribeLogDirsResult;
 use ottla_protocol::metadata_age;
@@ -72,6 +72,9 @@ impl SnapshotReader {
             topics: metadata.topics().map(topic).collect(),
             ..Snapshot::default()
         };
+        if snapshot.topics.iter().any(|topic| topic.under_replicated > 0) {
+            discount_copies(&mut snapshot, &status::reassignments(&self.admin).await);
+        }
         if let Some(poller) = &mut self.connect {
             snapshot.connect = poller.poll(&self.admin).await;
         }
@@ -234,6 +237,22 @@ fn topic(metadata: &Arc<TopicMetadata>) -> TopicRow {
         under_replicated,
         groups: Vec::new(),
         has_new_leader: false,
+    }
+}
+
+/// A partition does not lack the replicas that are still being copied.
+fn discount_copies(snapshot: &mut Snapshot, moving: &[OngoingReassignment]) {
+    for OngoingReassignment { partition: name, adding, .. } in moving {
+        let Some(index) = snapshot.topic_index(&name.topic) else { continue };
+        let row = &mut snapshot.topics[index];
+        let mut partitions = row.metadata.partitions.iter();
+        let Some(found) = partitions.find(|it| it.partition == name.partition) else { continue };
+        let mut missing = found.replicas.iter().filter(|id| !found.in_sync_replicas.contains(id));
+        if found.in_sync_replicas.len() < found.replicas.len()
+            && missing.all(|id| adding.contains(id))
+        {
+            row.under_replicated -= 1;
+        }
     }
 }
 

@@ -16,7 +16,7 @@ async fn a_dead_broker_is_replaced_once_healing_is_on_and_not_paused() {
     let mut site = Site::new(4, &[("orders", &[1, 3])]).await;
     site.until_printed("cluster status", "healing: plan only, nothing to do").await;
     site.stop(3).await;
-    site.until_printed("why topic orders", "Broker 3 is down, and is due for replacement").await;
+    site.until_printed("why topic orders", "Broker 3 is down, and would be replaced in").await;
     site.must(&format!("{SET} cluster.healing.replace.delay.ms=1")).await;
     site.until_printed("cluster status", "of broker 3 would move 1 replica (3.0 MB)").await;
     site.until_printed("why cluster", "is due, but healing only plans").await;

@@ -1,7 +1,7 @@
 //! A run with healing on. First brokers restart, and nothing may move. Then one dies, one is added
-//! and a disk fills. Most seeds continue with random faults, pauses and an operator's requests.
+//! and a disk fills; another is added, and one keeps crashing. Most seeds continue with random faults, pauses and an operator's requests.
 
-use anyhow::{bail, ensure};
+use anyhow::{Context as _, bail, ensure};
 use ottla_common::cluster_tree::Goal;
 use ottla_common::healing::{HealingConfig, HealingMode};
 use ottla_common::types::BrokerId;
@@ -9,7 +9,7 @@ use ottla_moves::healing;
 use ottla_moves::round::Round;
 
 use super::{FAULTY_STEPS, IDLE_STEPS_MAX, Run, STEP_MS};
-use crate::cluster::{LIMITS, index};
+use crate::cluster::{index, lasting};
 
 /// Both of healing's delays. It is below `IDLE_STEPS_MAX`.
 const DELAY_STEPS: u64 = 20;
@@ -28,6 +28,7 @@ impl Run<'_> {
         self.stop_all()?;
         self.lose_zone()?;
         self.lose_add_and_fill()?;
+        self.add_and_crash()?;
         self.has_faults = has_faults;
         if has_faults {
             for _ in 0..FAULTY_STEPS {
@@ -101,8 +102,9 @@ impl Run<'_> {
         // The new broker has room for everything, so only a lost leader can hold a replica back.
         self.add_broker_like(dead);
         let all_bytes: i64 = self.cluster.partitions.values().map(|held| held.bytes).sum();
-        let volumes = self.cluster.brokers.last_mut().into_iter().flat_map(|new| &mut new.volumes);
-        volumes.for_each(|volume| volume.total_bytes += 2 * all_bytes);
+        let new = self.cluster.brokers.last_mut().context("no broker")?;
+        new.has_listener = true;
+        new.volumes.iter_mut().for_each(|volume| volume.total_bytes += 2 * all_bytes);
         self.settle()?;
         for held in self.cluster.partitions.values().filter(|held| held.state.leader.is_some()) {
             ensure!(
@@ -112,9 +114,47 @@ impl Run<'_> {
             );
         }
         self.started.clear();
-        let used = self.cluster.log_bytes(|_, log| log.bytes)[index(filling)][0];
+        let used = self.cluster.log_bytes(lasting)[index(filling)][0];
         let volume = &mut self.cluster.brokers[index(filling)].volumes[0];
         volume.foreign_bytes = volume.total_bytes / 100 * self.rng.i64(81..99) - used;
+        volume.is_disturbed = true;
+        self.settle()
+    }
+
+    /// The new broker may be small, or in a new rack.
+    fn add_and_crash(&mut self) -> anyhow::Result<()> {
+        let (model, crashing) = (self.any_broker(), self.any_broker());
+        self.started.clear();
+        self.add_broker_like(model);
+        let new = self.cluster.brokers.last_mut().context("no broker")?;
+        if let Some(rack) = new.rack.as_mut().filter(|_| self.rng.u8(..3) == 0) {
+            rack.push_str("-new");
+        }
+        self.settle()?;
+        self.started.clear();
+        let mut round = self.step()?;
+        for _ in 0..2 * DELAY_STEPS {
+            self.cluster.brokers[index(crashing)].epoch += 1;
+            round = self.step()?;
+        }
+        let (goal, check) = (Goal::Replace(crashing), &round.healing);
+        let mut partitions = self.cluster.partitions.values();
+        ensure!(
+            !partitions.any(|held| held.state.replicas.contains(&crashing))
+                || round
+                    .plans
+                    .running_for(goal)
+                    .or(round.plans.running_for(Goal::Drain(crashing)))
+                    .is_some()
+                || check.proposals.iter().any(|proposal| proposal.goal == goal),
+            "broker {crashing} keeps crashing, and is not replaced: {round:?}"
+        );
+        // Its first lasting run reverts the unfinished moves, and it is filled again.
+        for _ in 0..=DELAY_STEPS {
+            self.started.clear();
+            self.step()?;
+        }
+        self.started.clear();
         self.settle()
     }
 
@@ -147,29 +187,5 @@ impl Run<'_> {
     fn awaits_delay(&self, round: &Round) -> bool {
         let is_counting = round.healing.notes.iter().any(|note| note.contains(" is due "));
         is_counting || self.plans != round.plans
-    }
-
-    fn check_is_healed_or_explained(&self, round: &Round) -> anyhow::Result<()> {
-        let proposed = round.healing.proposals.iter().map(|each| (&each.goal, &each.progress));
-        let waiting =
-            proposed.chain(&round.progress).filter(|(_, left)| !left.obstacles.is_empty());
-        let waiting: Vec<Goal> = waiting.map(|(goal, _)| *goal).collect();
-        let used = self.cluster.log_bytes(|_, log| log.bytes);
-        for ((id, broker), used) in (0..).map(BrokerId).zip(&self.cluster.brokers).zip(used) {
-            let is_explained = round.healing.suspension.is_some()
-                || waiting.iter().any(|goal| goal.broker().is_none_or(|named| named == id));
-            let mut partitions = self.cluster.partitions.values();
-            let is_missed =
-                !broker.is_up && partitions.any(|held| held.state.replicas.contains(&id));
-            let is_full = broker.volumes.iter().zip(used).any(|(volume, used)| {
-                let limit = volume.total_bytes / 100 * LIMITS.disk_max_percent;
-                used > volume.total_bytes / 1000 && used + volume.foreign_bytes > limit + 100
-            });
-            ensure!(
-                is_explained || !(is_missed || is_full),
-                "broker {id} is not healed, and no reason is given: {round:?}"
-            );
-        }
-        Ok(())
     }
 }

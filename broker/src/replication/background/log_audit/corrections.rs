@@ -11,7 +11,7 @@ use crate::replication::background::directories::DirectoryVersion;
 
 /// How far a leader epoch is raised above the highest one in a log. Other replicas, clients and
 /// transaction markers may know higher ones, from elections after which nothing was written here.
-const EPOCH_LEAP: i32 = 1000;
+pub(super) const EPOCH_LEAP: i32 = 1000;
 
 pub(super) struct Correction {
     name: TopicPartition,

@@ -1,5 +1,6 @@
 //! Disks that have failed, hang, are full, or will be soon.
 
+use ottla_common::quantities::count_text;
 use ottla_diagnostics::report::{DirReport, IncidentKind};
 use ottla_protocol::ErrorCode;
 
@@ -24,6 +25,15 @@ const FREE_SPACE: &str = "Make room: lower the retention of the largest topics (
                           retention.groups, let those groups catch up instead: a lower \
                           retention.bytes deletes their unread records.";
 
+const FREE_INODES: &str = "Remove files that other programs have left there, lower the retention of \
+                           topics with many small segments, or move partitions away. A higher \
+                           segment.bytes or segment.ms makes fewer files.";
+
+fn lacks_inodes(dir: &DirReport, percent: u64) -> bool {
+    let inodes = dir.free_inodes.zip(dir.total_inodes);
+    inodes.is_some_and(|(free, total)| free.saturating_mul(100) < total.saturating_mul(percent))
+}
+
 pub(super) fn dirs(evidence: &Evidence) -> impl Iterator<Item = (i32, &DirReport)> {
     let brokers = evidence.brokers.iter().filter(|(id, _)| evidence.depends_on(**id));
     brokers.flat_map(|(id, broker)| broker.dirs.iter().map(|dir| (*id, dir)))
@@ -46,6 +56,12 @@ pub(super) fn failed(evidence: &Evidence) -> Option<Finding> {
         Some(reason) => (
             format!("Log directory {path} of broker {id} is offline: {reason}."),
             "Repair or replace the disk, then restart the broker.",
+        ),
+        None if lacks_inodes(dir, 1) => (
+            format!(
+                "The disk of log directory {path} of broker {id} has no inodes left, so writes fail."
+            ),
+            FREE_INODES,
         ),
         None => (
             format!("The disk of log directory {path} of broker {id} is full, so writes fail."),
@@ -86,7 +102,16 @@ pub(super) fn hung(evidence: &Evidence) -> Option<Finding> {
 
 pub(super) fn filling(evidence: &Evidence) -> Option<Finding> {
     dirs(evidence).filter(|(_, dir)| !dir.is_full).find_map(|(id, dir)| {
+        if lacks_inodes(dir, RELIEVED_PERCENT) {
+            let sentence = format!(
+                "The disk of log directory {} of broker {id} has few inodes left.",
+                dir.path
+            );
+            let finding = describe(evidence, id, dir, sentence);
+            return Some(finding.advise(FREE_INODES, command("cluster log-dirs", &[])));
+        }
         let (usable, total) = dir.usable_bytes.filter(|bytes| *bytes > 0).zip(dir.total_bytes)?;
+        let usable = usable.saturating_add(dir.reclaimable_bytes);
         let (mut room, mut growth) = (usable, dir.growth_bytes_per_second);
         if dir.expendable_bytes > 0 && usable >= total / 100 * RELIEVED_PERCENT {
             // Topics with a floor make room for their own records. Others can still fill the disk.
@@ -113,6 +138,14 @@ fn describe(evidence: &Evidence, id: i32, dir: &DirReport, sentence: String) -> 
     let mut finding = Finding::of(Cause::DiskFull, sentence);
     if let Some((usable, total)) = dir.usable_bytes.zip(dir.total_bytes) {
         finding.now(format!("{} of {} are free.", size(usable), size(total)));
+    }
+    if let Some((free, total)) = dir.free_inodes.zip(dir.total_inodes)
+        && lacks_inodes(dir, RELIEVED_PERCENT)
+    {
+        finding.now(format!("{} of {} inodes are free.", count_text(free), count_text(total)));
+    }
+    if dir.reclaimable_bytes > 0 {
+        finding.now(format!("{} more can be freed without a loss.", size(dir.reclaimable_bytes)));
     }
     if dir.trash_bytes > 0 {
         finding.now(format!("The trash holds {}.", size(dir.trash_bytes)));

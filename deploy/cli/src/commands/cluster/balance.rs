@@ -96,16 +96,20 @@ async fn execute(
         return Ok(());
     }
     follow(output, admin).await?;
-    output.done(match summary {
-        None => "The balancing is complete",
-        Some(summary) if summary.leaves_uneven_bytes => {
-            "Balanced the cluster in part; run this again to even out the bytes"
-        }
-        Some(summary) if summary.lack_of_room.is_some() => {
-            "Balanced the cluster as far as its disks allow"
-        }
-        Some(_) => "Balanced the cluster",
+    let Some(summary) = summary else { return output.done("The balancing is complete") };
+    let brokers = scope(&summary);
+    output.done(if summary.leaves_uneven_bytes {
+        format!("Balanced {brokers} in part; run this again to even out the bytes")
+    } else if summary.lack_of_room.is_some() {
+        format!("Balanced {brokers} as far as its disks allow")
+    } else {
+        format!("Balanced {brokers}")
     })
+}
+
+/// What a plan is about.
+fn scope(summary: &BalanceSummary) -> &'static str {
+    if summary.cordoned.is_empty() { "the cluster" } else { "the rest of the cluster" }
 }
 
 /// Saves and prints a plan.
@@ -129,11 +133,17 @@ fn show(
     if summary.leaves_uneven_bytes {
         eprintln!("Warning: this plan leaves the bytes uneven; the next one continues with them");
     }
+    for id in &summary.cordoned {
+        eprintln!(
+            "Warning: broker {id} is drained or cordoned, and gets no replicas; \"ottla cluster \
+             undrain {id}\" lets it take its share"
+        );
+    }
+    let brokers = scope(summary).replacen("the", "The", 1);
     match (summary.is_empty(), &summary.lack_of_room) {
-        (true, None) => output.done("The cluster is balanced: nothing to move"),
-        (true, Some(_)) => {
-            output.done("The cluster is as balanced as its disks allow: nothing to move")
-        }
+        (true, None) => output.done(format_args!("{brokers} is balanced: nothing to move")),
+        (true, Some(_)) => output
+            .done(format_args!("{brokers} is as balanced as its disks allow: nothing to move")),
         (false, _) => output.done(format_args!(
             "Plan: move {} ({}), change {}",
             count_of(summary.moves, "replica"),
@@ -159,6 +169,7 @@ fn print(output: Output, balance: &BalanceSummary, plan: &Plan) -> anyhow::Resul
             "leader_changes": balance.leader_changes,
             "leaves_uneven_bytes": balance.leaves_uneven_bytes,
             "lack_of_room": balance.lack_of_room,
+            "cordoned_brokers": balance.cordoned,
             "plan": plan,
         }));
     }

@@ -9,7 +9,7 @@ use ottla_common::quantities::count_of;
 use ottla_common::types::BrokerId;
 use ottla_moves::requests::MoveRequest;
 use ottla_operations::{drain, moves};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::moves::{PlanWatch, until_reverted};
 use crate::commands::coordinator;
@@ -26,12 +26,21 @@ pub(crate) async fn drain(
     let admin = context.admin().await?;
     ensure_known(context, &admin, broker).await?;
     tokio::select! {
-        moved = move_replicas(context.output, &admin, broker, throttle, waits) => moved,
+        left = move_replicas(context.output, &admin, broker, throttle, waits) => {
+            let left = left?;
+            let state = if left.is_some() { "draining" } else { "drained" };
+            let replicas_left = left.unwrap_or(0);
+            print_json(context.output, &json!({ "broker": broker.0, "state": state, "replicas_left": replicas_left }))
+        }
         Ok(()) = tokio::signal::ctrl_c() => {
             eprintln!("The controller continues; \"ottla cluster undrain {broker}\" stops it");
             Err(Interrupted.into())
         }
     }
+}
+
+fn print_json(output: Output, value: &Value) -> anyhow::Result<()> {
+    if output.json { output.value(value) } else { Ok(()) }
 }
 
 /// Fails for an unknown broker: one that is not registered and has neither replicas nor configs.
@@ -49,13 +58,14 @@ async fn ensure_known(context: &Context, admin: &Admin, broker: BrokerId) -> any
     Ok(())
 }
 
+/// Returns how many replicas have yet to move, unless the broker is drained.
 async fn move_replicas(
     output: Output,
     admin: &Admin,
     broker: BrokerId,
     bytes_per_second: Option<u64>,
     waits: bool,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<Option<usize>> {
     let reply = moves::ask(admin, MoveRequest::Drain { broker, bytes_per_second }).await?;
     if let Some(warning) = &reply.warning {
         eprintln!("Warning: {}", printable(warning));
@@ -65,9 +75,14 @@ async fn move_replicas(
         let held = report.left().partitions;
         output.done(format_args!("Moving {} off broker {broker}", count_of(held, "replica")))?;
         let subject = || format!("the replicas to leave broker {broker}");
-        return if waits { announced(subject, wait(output, admin, broker)).await } else { Ok(()) };
+        if !waits {
+            return Ok(Some(held));
+        }
+        announced(subject, wait(output, admin, broker)).await?;
+    } else {
+        output.done(format_args!("Broker {broker} has no replicas"))?;
     }
-    output.done(format_args!("Broker {broker} has no replicas"))
+    Ok(None)
 }
 
 /// Allows new replicas on a broker again.
@@ -78,6 +93,7 @@ pub(crate) async fn undrain(context: &Context, broker: BrokerId) -> anyhow::Resu
     if reply.plan(Goal::Drain(broker)).is_some_and(|report| report.moving > 0) {
         until_reverted(&admin).await?;
     }
+    print_json(context.output, &json!({ "broker": broker.0, "state": "undrained" }))?;
     context.output.done(format_args!("Broker {broker} accepts new replicas again"))
 }
 

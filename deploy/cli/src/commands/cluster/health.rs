@@ -71,6 +71,7 @@ pub(crate) async fn run(context: &Context, arguments: &HealthArguments) -> anyho
             }
             warnings.extend(of_groups);
         }
+        warnings.append(&mut report.warnings);
         let Some(first) = report.problems.first() else {
             return print(context.output, &report, &warnings);
         };
@@ -116,7 +117,7 @@ async fn check(
 }
 
 fn print(output: Output, report: &HealthReport, warnings: &[HealthProblem]) -> anyhow::Result<()> {
-    let HealthReport { brokers, partitions, problems } = report;
+    let HealthReport { brokers, partitions, problems, .. } = report;
     if output.json {
         let object =
             |each: &HealthProblem| json!({ "kind": each.kind(), "text": each.to_string() });
@@ -134,6 +135,7 @@ fn print(output: Output, report: &HealthReport, warnings: &[HealthProblem]) -> a
         let advice = match warning {
             HealthProblem::Retention(_)
             | HealthProblem::LossesUnknown
+            | HealthProblem::Misplacement(_)
             | HealthProblem::Bucket(_) => "",
             _ => "; stop no other coordinator",
         };

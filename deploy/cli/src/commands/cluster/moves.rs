@@ -107,6 +107,7 @@ pub(super) fn goal_name(goal: Goal) -> &'static str {
         Goal::Replace(_) => "replace",
         Goal::Relieve(_) => "relieve",
         Goal::Fill(_) => "fill",
+        Goal::Spread => "spread",
     }
 }
 

@@ -1,4 +1,4 @@
-//! Asks the leaders of partitions, on this broker or others, for their high watermarks.
+//! Asks the leaders of partitions, on this broker or others, where they start or end.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -8,34 +8,35 @@ use ottla_common::types::{BrokerId, TopicId};
 use ottla_protocol::messages::list_offsets::ListOffsetsRequest;
 use ottla_protocol::messages::list_offsets::request::{ListOffsetsPartition, ListOffsetsTopic};
 
-use crate::handlers::shared::context::Context;
+use super::context::Context;
 use crate::peers::Purpose;
-use crate::replication::outcome::LATEST;
 use crate::replication::partition::Isolation;
 
-/// How long another broker may take. The start offsets are worth having without the lag.
+/// How long another broker may take. The callers can do without its answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// `partitions` are sorted. Those whose leader does not answer are left out.
-pub(super) async fn end_offsets(
+/// `timestamp` is that of ListOffsets, and `partitions` are sorted. Those whose leader does not
+/// answer are left out.
+pub(crate) async fn leader_offsets(
     context: &Context,
+    timestamp: i64,
     partitions: &[(TopicId, i32)],
 ) -> HashMap<(TopicId, i32), i64> {
-    let (parts, mut ends) = (&context.parts, HashMap::new());
+    let (parts, mut offsets) = (&context.parts, HashMap::new());
     let mut requests: HashMap<BrokerId, ListOffsetsRequest> = HashMap::new();
     for (id, partition_index) in partitions.iter().copied() {
         let Some(name) = context.image.topic_by_id(id).map(|topic| &*topic.name) else { continue };
         let Some((leader, _)) = context.leader_of(name, partition_index) else { continue };
         if leader == parts.broker_id {
             let held = parts.replicas.partition(name, partition_index);
-            let found = held.and_then(|held| held.list_offset(LATEST, Isolation::ReadUncommitted));
-            ends.extend(found.ok().flatten().map(|found| ((id, partition_index), found.offset)));
+            let found =
+                held.and_then(|held| held.list_offset(timestamp, Isolation::ReadUncommitted));
+            offsets.extend(found.ok().flatten().map(|found| ((id, partition_index), found.offset)));
             continue;
         }
         let new = || ListOffsetsRequest { replica_id: -1, ..ListOffsetsRequest::default() };
         let topics = &mut requests.entry(leader).or_insert_with(new).topics;
-        let asked =
-            ListOffsetsPartition { partition_index, timestamp: LATEST, ..Default::default() };
+        let asked = ListOffsetsPartition { partition_index, timestamp, ..Default::default() };
         match topics.last_mut().filter(|topic| topic.name.as_str() == name) {
             Some(topic) => topic.partitions.push(asked),
             None => {
@@ -52,8 +53,8 @@ pub(super) async fn end_offsets(
     let responses = join_all(asking).await;
     for topic in responses.into_iter().flatten().flatten().flat_map(|response| response.topics) {
         let Some(id) = context.image.topic(&topic.name).map(|topic| topic.id) else { continue };
-        let found = topic.partitions.iter().filter(|end| end.error_code == 0 && end.offset >= 0);
-        ends.extend(found.map(|end| ((id, end.partition_index), end.offset)));
+        let found = topic.partitions.iter().filter(|each| each.error_code == 0 && each.offset >= 0);
+        offsets.extend(found.map(|each| ((id, each.partition_index), each.offset)));
     }
-    ends
+    offsets
 }
