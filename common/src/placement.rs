@@ -167,6 +167,19 @@ mod tests {
     }
 
     #[test]
+    fn a_broker_lacks_only_what_at_least_half_of_the_brokers_have() {
+        let lacked = |all: &[&str]| {
+            let services = all.iter().map(|own| own.chars().map(String::from).collect());
+            let lacked = lacked_services(&(1..).map(BrokerId).zip(services).collect());
+            Vec::from_iter(lacked.iter().map(|(id, service)| format!("{id}{service}"))).join(" ")
+        };
+        assert_eq!(lacked(&["ab", "ab", "ab"]), "");
+        assert_eq!(lacked(&["ab", "ab", "a"]), "3b");
+        assert_eq!(lacked(&["ab", "a", "a"]), "", "a listener that is being introduced");
+        assert_eq!(lacked(&["ab", "ac"]), "", "none is preferable");
+    }
+
+    #[test]
     fn too_few_brokers_is_no_placement() {
         assert_eq!(place(&brokers(&[None, None]), request(1, 3)), None);
         assert_eq!(place(&brokers(&[None]), request(1, 0)), None);

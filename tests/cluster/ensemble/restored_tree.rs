@@ -16,13 +16,14 @@ use ottla_common::cluster_tree::RESTORED_PATH;
 use ottla_common::coordination::client::{Client, ClientConfig};
 use ottla_common::coordination::protocol::CreateMode;
 use ottla_common::coordination::subscription::{Subscription, SubscriptionEvent};
-use ottla_common::types::{MemberId, TopicPartition};
+use ottla_common::types::{BrokerId, MemberId, TopicPartition};
 use ottla_coordinator::consensus::new_ensemble::RecoverySource;
 use ottla_coordinator::consensus::raft::Member;
 use ottla_metadata::image::MetadataImage;
 use ottla_protocol::metadata_age;
 use ottla_protocol::records::RecordLimits;
 use ottla_tests::brokers::Brokers;
+use ottla_tests::polling::Polling;
 use ottla_tests::proxy::Proxy;
 
 /// The timeout for everything that a test waits for.
@@ -176,6 +177,48 @@ async fn restore_as_new(brokers: &mut Brokers, copy: &Path) {
         Ok(())
     };
     brokers.restart_coordinator(replace).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
+async fn a_replica_that_has_moved_since_the_backup_is_used_where_it_is() {
+    let mut brokers = Brokers::start(2, &[SHORT_SESSIONS]).await.unwrap();
+    let topics = [("written", 20), ("quiet", 10)];
+    let admin = Admin::new(connect(&brokers).await);
+    for (name, _) in topics {
+        let assignments = [(0, vec![BrokerId(1)])].into();
+        admin.create_topic(&NewTopic { assignments, ..NewTopic::new(name, -1, -1) }).await.unwrap();
+        produce(&brokers, name, 0..10).await;
+    }
+    let copy = ottla_testing::folder();
+    brokers.restart_coordinator(|folder| copy_folder(folder, copy.path())).await.unwrap();
+
+    for (name, count) in topics {
+        let moved = [(TopicPartition::new(name, 0), Some(vec![BrokerId(2)]))].into();
+        admin.alter_partition_reassignments(&moved).await.unwrap().remove(0).1.unwrap();
+        let old_log = brokers.folder(1).join(format!("0/{name}-0"));
+        Polling::every_ms(50, TIMEOUT)
+            .until_true("the log has moved", async || !old_log.exists())
+            .await;
+        produce(&brokers, name, 10..count).await;
+    }
+    for id in [1, 2] {
+        brokers.stop_broker(id).await.unwrap();
+    }
+    restore_as_new(&mut brokers, copy.path()).await;
+    for id in [1, 2] {
+        brokers.start_broker(id).await.unwrap();
+    }
+    let is_settled = |image: &MetadataImage| {
+        let mut partitions = image.topics.values().flat_map(|topic| &topic.partitions);
+        partitions.all(|it| it.replicas == [BrokerId(2)] && it.leader.is_some())
+    };
+    let image = &brokers.broker(1).parts().image;
+    assert!(image.wait_until(TIMEOUT, is_settled).await.is_some(), "{:?}", image.load().topics);
+    for (name, count) in topics {
+        assert_eq!(read(&brokers, name, count).await, Vec::from_iter(0..count));
+    }
+    brokers.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -93,6 +93,7 @@ fn has_live_leader(image: &MetadataImage, partition: &PartitionImage) -> bool {
 mod tests {
     use std::sync::Arc;
 
+    use ottla_common::cluster_tree::{DiskReport, TroubledDisk};
     use ottla_common::types::{Uuid, Zxid};
     use ottla_metadata::image::{BrokerImage, TopicImage};
 
@@ -102,6 +103,11 @@ mod tests {
 
     /// What broker 1 does with its log of `t-0`, which broker 2 leads.
     fn decided(replicas: &[i32], isr: &[i32], id: TopicId, node_version: i32) -> Ownership {
+        let image = image_of(replicas, isr, id, node_version);
+        ownership(&image, BrokerId(1), &TopicPartition::new("t", 0), Some(ID))
+    }
+
+    fn image_of(replicas: &[i32], isr: &[i32], id: TopicId, node_version: i32) -> MetadataImage {
         let ids = |numbers: &[i32]| numbers.iter().copied().map(BrokerId).collect();
         let partitions = vec![PartitionImage {
             replicas: ids(replicas),
@@ -114,7 +120,23 @@ mod tests {
         let mut image = MetadataImage::default();
         image.brokers.insert(BrokerId(2), BrokerImage::registered(BrokerId(2)));
         image.topics.insert("t".into(), Arc::new(topic));
-        ownership(&image, BrokerId(1), &TopicPartition::new("t", 0), Some(ID))
+        image
+    }
+
+    #[test]
+    fn a_successor_with_a_full_disk_is_not_awaited_if_two_others_are_in_sync() {
+        let decided = |isr: &[i32]| {
+            let mut image = image_of(&[2, 3, 4], isr, ID, 1);
+            let broker = BrokerImage::registered(BrokerId(4));
+            let disks = vec![TroubledDisk { condition: DiskCondition::Full, partitions: None }];
+            image
+                .log_reports
+                .disks
+                .insert(broker.id, DiskReport::new(broker.broker_epoch, disks).into());
+            image.brokers.insert(broker.id, broker);
+            ownership(&image, BrokerId(1), &TopicPartition::new("t", 0), Some(ID))
+        };
+        assert_eq!([decided(&[2, 3]), decided(&[2])], [Ownership::Moved, Ownership::Unassigned]);
     }
 
     #[test]

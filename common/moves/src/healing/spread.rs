@@ -58,13 +58,13 @@ impl<'a> Spreads<'a> {
                 Some(obstacle) => Err(obstacle),
                 None => self.receiver(partition, from, loads),
             };
-            match to.map(|to| (to, loads.reserve(to, partition, self.ceiling))) {
-                Ok((to, Some(disk))) => {
+            match to {
+                Ok(to) => {
+                    let Some(disk) = loads.reserve(to, partition, self.ceiling) else { continue };
                     loads.release(from);
                     queue.offer(ReadyMove { goal, partition, from, to, disk });
                     chosen += 1;
                 }
-                Ok((_, None)) => unreachable!("the receiver has room"),
                 Err(obstacle) => queue.of(goal).obstacles.add(obstacle, partition),
             }
         }

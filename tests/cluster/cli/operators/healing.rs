@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use ottla_common::types::BrokerId;
+use ottla_metadata::image::{MetadataImage, PartitionImage};
 use ottla_storage::disk::files::FileSystem;
 
 use super::moves::{MB, Site, SmallDisk};
@@ -60,5 +62,26 @@ async fn a_new_broker_is_filled_and_relieved_when_its_disk_fills() {
     site.until_printed("cluster moves", "disk relief of broker 2: complete, 3.0 MB").await;
     site.until_printed("cluster status", "broker 2 has 0 of its share of 1 replica, but").await;
     site.until_printed("why cluster", "on broker 2 is 90 % full").await;
+    site.brokers.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_broker_that_lacks_a_listener_is_named_and_gets_no_replicas() {
+    let mut site = Site::new(1, &[]).await;
+    assert!(!site.must("cluster health --json").await.contains("placement"));
+    site.brokers.set_property("listeners", Some("PLAINTEXT://127.0.0.1:0,SHOP://localhost:0"));
+    let protocols = "PLAINTEXT:PLAINTEXT,SHOP:PLAINTEXT";
+    site.brokers.set_property("listener.security.protocol.map", Some(protocols));
+    for id in [2, 3] {
+        site.brokers.start_broker(id).await.unwrap();
+    }
+    super::until(&site.brokers, |image| image.brokers.len() == 3).await;
+    site.until_printed("cluster health --json", "broker 1 lacks the PLAINTEXT listener SHOP").await;
+    site.must("topics create new -p 6 -r 2").await;
+    let is_placed = |image: &MetadataImage| {
+        let lacks = |it: &PartitionImage| !it.replicas.contains(&BrokerId(1));
+        image.topic("new").is_some_and(|topic| topic.partitions.iter().all(lacks))
+    };
+    super::until(&site.brokers, is_placed).await;
     site.brokers.stop().await;
 }

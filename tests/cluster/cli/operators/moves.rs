@@ -16,8 +16,11 @@ use ottla_common::types::{BrokerId, TopicPartition};
 use ottla_metadata::image::MetadataImage;
 use ottla_storage::disk::files::{FaultHook, FileOperation, FileSystem, Verdict};
 use ottla_tests::brokers::Brokers;
+use ottla_tests::polling::Polling;
+use serde_json::json;
 
 use super::{CommandResult, Operator, TIMEOUT, cluster, ids, partition_of, until};
+use crate::replication::lost_coordinators::get;
 
 pub(super) const MB: u64 = 1_000_000;
 
@@ -251,5 +254,39 @@ async fn a_drain_needs_the_rights_of_its_reassignments_and_of_its_cordon() {
     site.must("cluster balance").await;
     lacks("cluster balance --execute", "Alter").await;
     lacks("cluster moves --cancel", "Alter").await;
+    site.brokers.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_drain_prints_json_and_has_metrics_and_its_copy_is_not_under_replicated() {
+    let mut site = Site::new(1, &[("orders", &[1])]).await;
+    site.brokers.set_property("http.listen", Some("127.0.0.1:0"));
+    site.stop(1).await;
+    for id in [1, 2] {
+        site.brokers.start_broker(id).await.unwrap();
+    }
+    until(&site.brokers, |image| image.brokers.len() == 2).await;
+    let json = async |line: &str| {
+        site.operator.json(&site.brokers, &Vec::from_iter(line.split(' '))).await
+    };
+    let started = json("cluster drain 1 --no-wait --throttle 1").await;
+    assert_eq!(started, json!({ "broker": 1, "state": "draining", "replicas_left": 1 }));
+    site.until_replicas("orders", &[2, 1]).await;
+    let address = site.brokers.broker(1).http_address.unwrap();
+    let has_figures = async || {
+        let page = get(address, "/metrics").await;
+        let figures =
+            ["moves_in_progress 1", "started_moves_total 1", "under_replicated_partitions 0"];
+        let is_there = |figure: &&str| page.contains(&format!("\nottla_broker_{figure}\n"));
+        if figures.iter().all(is_there) { Ok(()) } else { Err(page) }
+    };
+    Polling::every_ms(50, TIMEOUT).until("the move is in the metrics", has_figures).await;
+
+    let ended = json("cluster drain 1 --throttle 1GB").await;
+    assert_eq!(ended, json!({ "broker": 1, "state": "drained", "replicas_left": 0 }));
+    let balanced = site.run("cluster balance").await;
+    assert!(balanced.stderr.contains("ottla cluster undrain 1"), "{balanced:?}");
+    assert!(balanced.stdout.contains("The rest of the cluster is balanced"), "{balanced:?}");
+    assert_eq!(json("cluster undrain 1").await, json!({ "broker": 1, "state": "undrained" }));
     site.brokers.stop().await;
 }

@@ -4,6 +4,8 @@
 use ottla_client::admin::{Admin, NewTopic};
 use ottla_client::cluster::{Cluster, ClusterOptions};
 use ottla_common::types::BrokerId;
+use ottla_protocol::messages::offset_fetch::OffsetFetchRequest;
+use ottla_protocol::messages::offset_fetch::request::OffsetFetchRequestTopic;
 use serde_json::{Value, json};
 
 use super::{Site, until};
@@ -185,5 +187,31 @@ async fn unsafe_configs_are_refused_and_a_trim_past_a_named_group_is_reported() 
 
     site.run("topics trim orders --before 300 --yes").await;
     site.until_warning_with(&["group billing has lost 290 unread offsets of orders"]).await;
+    site.brokers.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_named_group_begins_an_added_partition_at_its_start() {
+    let site = Site::start().await;
+    for group in ["billing", "unnamed"] {
+        site.commit(group, 10).await;
+    }
+    site.run("configs set topic orders retention.bytes=1GiB retention.groups=billing,new").await;
+    site.run("topics alter orders --partitions 2").await;
+    site.produce("orders --partition 1", 5).await;
+    site.run("topics trim orders:1 --before 2 --yes").await;
+    let offsets_of = async |group: &str| {
+        let partition_indexes = vec![0, 1, 2];
+        let name = "orders".into();
+        let topic = OffsetFetchRequestTopic { name, partition_indexes, ..Default::default() };
+        let (group_id, topics) = (group.to_owned().into(), Some(vec![topic]));
+        let request = OffsetFetchRequest { group_id, topics, ..Default::default() };
+        let mut client = site.brokers.client(site.coordinator).await.unwrap();
+        let response = client.call(5, &request).await.unwrap();
+        Vec::from_iter(response.topics[0].partitions.iter().map(|it| it.committed_offset))
+    };
+    until(vec![10, 2, -1], async || offsets_of("billing").await).await;
+    assert_eq!(offsets_of("unnamed").await, [10, -1, -1]);
+    assert_eq!(offsets_of("new").await, [-1, -1, -1], "it has yet to choose where to begin");
     site.brokers.stop().await;
 }

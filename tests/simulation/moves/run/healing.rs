@@ -1,5 +1,6 @@
 //! A run with healing on. First brokers restart, and nothing may move. Then one dies, one is added
-//! and a disk fills; another is added, and one keeps crashing. Most seeds continue with random faults, pauses and an operator's requests.
+//! and a disk fills; another is added, and one keeps crashing. Most seeds continue with random
+//! faults, pauses and an operator's requests.
 
 use anyhow::{Context as _, bail, ensure};
 use ottla_common::cluster_tree::Goal;
@@ -150,10 +151,12 @@ impl Run<'_> {
             "broker {crashing} keeps crashing, and is not replaced: {round:?}"
         );
         // Its first lasting run reverts the unfinished moves, and it is filled again.
+        self.has_faults = true;
         for _ in 0..=DELAY_STEPS {
             self.started.clear();
             self.step()?;
         }
+        self.has_faults = false;
         self.started.clear();
         self.settle()
     }
