@@ -8,6 +8,7 @@
 
 mod leader;
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,7 +33,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(7);
 /// A follower that lags this far may not catch up within a shutdown.
 pub(crate) const BACKLOG_MS: u64 = 3_000;
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Transfer {
     pub topic: String,
     pub partition: i32,
@@ -80,6 +81,13 @@ pub(crate) struct PausedLeader {
     reply: TransferReply,
 }
 
+/// The writes resume when this is dropped.
+pub(crate) struct ShutdownPause {
+    /// The transfers whose successors have all acknowledged records.
+    pub complete: HashSet<Transfer>,
+    _pauses: Vec<WritePause>,
+}
+
 enum Line {
     Local(Arc<PausingLeader>),
     /// Of its own, since a broker answers the requests of a connection in order.
@@ -120,9 +128,15 @@ impl Transfers {
         paused
     }
 
-    /// For this broker's shutdown, which a successor can delay but not prevent.
-    pub(crate) async fn pause_for_shutdown(&self, transfers: Vec<Transfer>) -> Vec<WritePause> {
-        let Some((_, own)) = &self.0 else { return Vec::new() };
+    /// For this broker's shutdown, which a successor can delay but not prevent. A partition has a
+    /// transfer for each follower that may be elected.
+    pub(crate) async fn pause_for_shutdown(&self, transfers: Vec<Transfer>) -> ShutdownPause {
+        let Some((_, own)) = &self.0 else {
+            return ShutdownPause {
+                complete: transfers.into_iter().collect(),
+                _pauses: Vec::new(),
+            };
+        };
         own.pause_for_shutdown(transfers).await
     }
 

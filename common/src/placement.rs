@@ -30,12 +30,15 @@ pub struct PlacementRequest {
 
 /// The brokers that cannot serve clients as most of the others do, each with a service that it
 /// lacks, such as a listener. If that is true of all, none is preferable, and none is returned.
+///
+/// `stopped` brokers count as lacking everything, so that no stop tips the balance against others.
 pub fn lacked_services(
     services: &BTreeMap<BrokerId, BTreeSet<String>>,
+    stopped: usize,
 ) -> BTreeMap<BrokerId, String> {
     let mut counts: BTreeMap<&String, usize> = BTreeMap::new();
     services.values().flatten().for_each(|service| *counts.entry(service).or_default() += 1);
-    counts.retain(|_, count| 2 * *count >= services.len());
+    counts.retain(|_, count| 2 * *count > services.len() + stopped);
     let lacked = |(id, own): (&BrokerId, &BTreeSet<String>)| {
         Some((*id, (*counts.keys().find(|service| !own.contains(**service))?).clone()))
     };
@@ -167,16 +170,17 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_lacks_only_what_at_least_half_of_the_brokers_have() {
-        let lacked = |all: &[&str]| {
+    fn a_broker_lacks_only_what_most_brokers_have() {
+        let lacked = |all: &[&str], stopped| {
             let services = all.iter().map(|own| own.chars().map(String::from).collect());
-            let lacked = lacked_services(&(1..).map(BrokerId).zip(services).collect());
+            let lacked = lacked_services(&(1..).map(BrokerId).zip(services).collect(), stopped);
             Vec::from_iter(lacked.iter().map(|(id, service)| format!("{id}{service}"))).join(" ")
         };
-        assert_eq!(lacked(&["ab", "ab", "ab"]), "");
-        assert_eq!(lacked(&["ab", "ab", "a"]), "3b");
-        assert_eq!(lacked(&["ab", "a", "a"]), "", "a listener that is being introduced");
-        assert_eq!(lacked(&["ab", "ac"]), "", "none is preferable");
+        assert_eq!(lacked(&["ab", "ab", "ab"], 0), "");
+        assert_eq!(lacked(&["ab", "ab", "a"], 0), "3b");
+        assert_eq!(lacked(&["ab", "ab", "a", "a"], 0), "", "a listener that is being introduced");
+        assert_eq!(lacked(&["ab", "ab", "a"], 2), "", "also while others restart");
+        assert_eq!(lacked(&["ab", "bc", "ac"], 0), "", "none is preferable");
     }
 
     #[test]

@@ -36,9 +36,11 @@ pub const TARGET_PERCENT: u64 = 80;
 /// From this usage on, a disk does not wait for the upload of tiered segments.
 pub(crate) const URGENT_PERCENT: u64 = 90;
 
-/// From this usage on, a disk waits for nothing. One that cannot end its shortage still deletes
-/// down to here once, to take writes.
+/// A disk that cannot end its shortage still deletes down to this usage once, to take writes.
 pub(crate) const WRITABLE_PERCENT: u64 = 95;
+
+/// How long a disk above that usage waits for evictions, and for moves to be reverted.
+pub(crate) const RECLAIMING_MS: u64 = 30_000;
 
 /// How long a file system may take to show freed space. Btrfs commits every 30 seconds.
 pub(crate) const FREEING_MS: u64 = 40_000;

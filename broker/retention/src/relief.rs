@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 
 use crate::choice::Span;
 use crate::disk::DiskUsage;
-use crate::limits::{FREEING_MS, URGENT_PERCENT, WRITABLE_PERCENT};
+use crate::limits::{FREEING_MS, RECLAIMING_MS, URGENT_PERCENT, WRITABLE_PERCENT};
 
 /// A disk, and what takes its space.
 #[derive(Clone, Copy, Debug)]
@@ -20,6 +20,8 @@ pub struct Survey {
     pub tiered_bytes: u64,
     /// Of the segments that may go early.
     pub expendable_bytes: u64,
+    /// Whether the figures stand for inodes. A few percent of those can be all that the logs have.
+    pub counts_inodes: bool,
 }
 
 impl Survey {
@@ -59,11 +61,13 @@ struct Freeing {
 pub struct Relief {
     freeing: Option<Freeing>,
     lasting: Option<Lasting>,
+    /// Since when it is too full to take writes for long.
+    critical_since_ms: Option<u64>,
 }
 
 impl Relief {
     pub fn note_room(&mut self) {
-        self.lasting = None;
+        (self.lasting, self.critical_since_ms) = (None, None);
     }
 
     /// Whether all that may go would not end the shortage.
@@ -90,12 +94,14 @@ impl Relief {
         if used_percent < URGENT_PERCENT {
             disk = disk.after_freeing(survey.tiered_bytes);
         }
-        if used_percent < WRITABLE_PERCENT {
+        let critical_since_ms =
+            (used_percent >= WRITABLE_PERCENT).then(|| self.critical_since_ms.unwrap_or(now_ms));
+        if critical_since_ms.is_none_or(|since_ms| now_ms < since_ms + RECLAIMING_MS) {
             disk = disk.after_freeing(survey.reclaimable_bytes);
         }
         let bytes = if disk.after_freeing(survey.expendable_bytes).is_short() {
             let lasting = self.lasting.get_or_insert(Lasting { log_bytes, yielded_bytes: 0 });
-            let lacking = disk.bytes_above(WRITABLE_PERCENT);
+            let lacking = if survey.counts_inodes { 0 } else { disk.bytes_above(WRITABLE_PERCENT) };
             if lacking > 0 && lasting.yielded_bytes == 0 {
                 // What the logs have lost for other reasons has not made room.
                 lasting.log_bytes = lasting.log_bytes.min(log_bytes);
@@ -106,6 +112,7 @@ impl Relief {
             self.note_room();
             if disk.is_short() { disk.excess_bytes() } else { 0 }
         };
+        self.critical_since_ms = critical_since_ms;
         if bytes > 0 && is_all_freed {
             self.freeing = Some(Freeing {
                 until_ms: now_ms + FREEING_MS,
@@ -165,6 +172,7 @@ mod tests {
             reclaimable_bytes: 0,
             tiered_bytes: 0,
             expendable_bytes,
+            counts_inodes: false,
         }
     }
 
@@ -227,12 +235,19 @@ mod tests {
     }
 
     #[test]
-    fn what_goes_without_a_loss_comes_first_while_the_disk_takes_writes() {
+    fn what_goes_without_a_loss_comes_first_unless_a_nearly_full_disk_waits_for_long() {
         let bytes = |used| {
             let survey = Survey { reclaimable_bytes: 20, ..survey(used, 80, 50) };
-            Relief::default().bytes_to_delete(&survey, 0)
+            let mut relief = Relief::default();
+            [0, RECLAIMING_MS - 1, RECLAIMING_MS].map(|now| relief.bytes_to_delete(&survey, now))
         };
-        assert_eq!([bytes(94), bytes(95)], [0, 15]);
+        assert_eq!([bytes(94), bytes(95)], [[0, 0, 0], [0, 0, 15]]);
+    }
+
+    #[test]
+    fn another_programs_inodes_cost_no_records() {
+        let survey = Survey { counts_inodes: true, ..survey(97, 1, 1) };
+        assert_eq!(Relief::default().bytes_to_delete(&survey, 0), 0);
     }
 
     #[test]

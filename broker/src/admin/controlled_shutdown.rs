@@ -5,6 +5,8 @@
 //! The broker applies the controller's own election rules to see whether there is anything to move:
 //! a single broker, or one whose partitions have no other replicas in sync, stops immediately.
 
+mod successors;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,7 +21,6 @@ use tracing::{info, warn};
 
 use super::ClusterAdmin;
 use crate::controller::leaders::{Election, PartitionScan, rules_of};
-use crate::transfers::Transfer;
 
 /// How long a stopping broker waits without a connection if all coordinators refuse it. This
 /// outlasts an election among them.
@@ -36,19 +37,13 @@ impl ClusterAdmin {
     pub(crate) async fn controlled_shutdown(&self, timeout: Duration, is_leaving: &AtomicBool) {
         let broker_id = self.config.broker_id;
         let image = self.image.load();
-        let elections = elections_on_leaving(&image, &self.config);
-        let Some(registered) = image.brokers.get(&broker_id).filter(|_| !elections.is_empty())
-        else {
+        let has_work = can_move_anything(&image, &self.config);
+        let Some(registered) = image.brokers.get(&broker_id).filter(|_| has_work) else {
             return is_leaving.store(true, Ordering::Release);
         };
         info!(%broker_id, "controlled shutdown: moving leaders to other brokers");
-        let transfer = |Election { topic, partition, state, .. }: &Election| {
-            Transfer::of(image.topic(topic)?, *partition, state.leader)
-                .filter(|transfer| transfer.from == broker_id)
-        };
         let moved = async {
-            let transfers = elections.iter().filter_map(transfer).collect();
-            let _pauses = self.transfers.pause_for_shutdown(transfers).await;
+            let _pauses = self.prepare_successors().await;
             is_leaving.store(true, Ordering::Release);
             announce_shutdown(&self.client, broker_id, registered.broker_epoch).await?;
             let is_done = |image: &MetadataImage| !can_move_anything(image, &self.config);
@@ -94,13 +89,8 @@ async fn until_coordinators_are_gone(client: &Client) {
 
 /// Whether the controller would write any new partition state if this broker shut down.
 fn can_move_anything(image: &MetadataImage, config: &BrokerConfig) -> bool {
-    !elections_on_leaving(image, config).is_empty()
-}
-
-/// The new states that would take a leadership or an ISR place from this broker.
-fn elections_on_leaving(image: &MetadataImage, config: &BrokerConfig) -> Vec<Election> {
     let broker_id = config.broker_id;
-    let Some(registered) = image.brokers.get(&broker_id) else { return Vec::new() };
+    let Some(registered) = image.brokers.get(&broker_id) else { return false };
     // A copy of the metadata as it will be once the shutdown is announced.
     let mut leaving = image.clone();
     let mut broker = (**registered).clone();
@@ -113,9 +103,7 @@ fn elections_on_leaving(image: &MetadataImage, config: &BrokerConfig) -> Vec<Ele
         rules: &|topic| rules_of(config, image, topic),
         controller_epoch: image.controller_epoch.value,
     };
-    let mut elections = scan.elections();
-    elections.retain(|election| takes_from(image, election, broker_id));
-    elections
+    scan.elections().iter().any(|election| takes_from(image, election, broker_id))
 }
 
 /// Whether a new state removes a broker as leader or from the ISR.

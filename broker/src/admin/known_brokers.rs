@@ -1,5 +1,5 @@
-//! Chooses the brokers for new replicas: those that take replicas and, if there are too few of them,
-//! brokers that lack a listener or are currently down.
+//! Chooses the brokers for new replicas: those that take replicas and, if there are too few of
+//! them, brokers that lack a listener or are currently down.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -154,9 +154,9 @@ impl<'a, P: Fn(BrokerId) -> Option<Presence>> PartitionElection<'a, P> {
         ))
     }
 
-    /// The state in which one of the replicas that a reassignment keeps takes over. `None` if none
-    /// can, or if it would hand back at once.
-    pub(super) fn pass_to(&self, kept: &[BrokerId]) -> Option<ElectionDecision> {
+    /// The state in which one of these replicas takes over, such as those that a reassignment
+    /// keeps. `None` if none can, or if it would hand back at once.
+    pub(crate) fn pass_to(&self, kept: &[BrokerId]) -> Option<ElectionDecision> {
         let PartitionImage { leader, isr, elr, .. } = self.partition;
         let leader = leader.filter(|leader| !kept.contains(leader))?;
         let next = self

@@ -152,8 +152,9 @@ impl PartitionScan<'_> {
             ) else {
                 continue;
             };
-            // The replicas that would be left are shutting down.
-            if partition.leader.is_some() && state.as_ref().is_some_and(|new| new.leader.is_none())
+            // The replicas that would be left are shutting down, or are failing.
+            if partition.leader.is_some()
+                && state.as_ref().is_some_and(|new| new.leader != partition.leader)
             {
                 continue;
             }

@@ -19,7 +19,8 @@ use std::time::Duration;
 use ottla_common::tasks;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::additions::{
-    EXPENDABLE_BYTES_TAG, FLOOR_TAG, INODES_TAG, RECLAIMABLE_BYTES_TAG, tagged_field,
+    EXPENDABLE_BYTES_TAG, FLOOR_TAG, INODE_COUNT_TAG, INODES_TAG, RECLAIMABLE_BYTES_TAG,
+    tagged_field,
 };
 use ottla_protocol::messages::describe_log_dirs::request::DescribableLogDirTopic;
 use ottla_protocol::messages::describe_log_dirs::response::{
@@ -35,7 +36,7 @@ use ottla_storage::log::Log;
 
 use super::shared::authorization::{Operation, Resource};
 use super::shared::context::Context;
-use crate::retention::space::DirSpace;
+use crate::retention::space::{DirSpace, FILES_PER_LOG, FILES_PER_SEGMENT};
 
 /// How long the controller's request waits for logs that are being discarded. It would take their
 /// bytes for other files, and move further replicas off a full disk.
@@ -83,8 +84,8 @@ fn describe_all(context: &Context, request: &DescribeLogDirsRequest) -> Describe
     let results = manager.dirs().iter().map(|dir| {
         let is_here = |log: &&Arc<Log>| log.dir().path() == dir.path() && is_asked(log);
         let current = logs.iter().filter(is_here).map(|log| {
-            let evictable = is_for_broker.then(|| evictable_field(context, log)).flatten();
-            let unknown_tagged_fields = Vec::from_iter(evictable);
+            let unknown_tagged_fields =
+                if is_for_broker { log_fields(context, log) } else { Vec::new() };
             (log, DescribeLogDirsPartition { unknown_tagged_fields, ..describe_log(log) })
         });
         let futures = futures.iter().filter(is_here).map(|log| {
@@ -115,21 +116,31 @@ fn describe_all(context: &Context, request: &DescribeLogDirsRequest) -> Describe
 }
 
 fn space_fields(space: DirSpace) -> Vec<UnknownTaggedField> {
-    let field = |tag, number: u64| tagged_field(tag, &number.to_be_bytes());
     let mut fields = vec![
         field(RECLAIMABLE_BYTES_TAG, space.reclaimable_bytes),
         field(EXPENDABLE_BYTES_TAG, space.expendable_bytes),
     ];
     fields.extend(space.has_floor.then(|| tagged_field(FLOOR_TAG, &[])));
-    fields.extend(space.volume.inodes.map(|inodes| field(INODES_TAG, inodes.used_percent())));
+    if let Some(inodes) = space.volume.inodes {
+        fields.extend([
+            field(INODES_TAG, inodes.used_percent()),
+            field(INODE_COUNT_TAG, inodes.total),
+        ]);
+    }
     fields
 }
 
-fn evictable_field(context: &Context, log: &Log) -> Option<UnknownTaggedField> {
+fn log_fields(context: &Context, log: &Log) -> Vec<UnknownTaggedField> {
     let name = log.topic_partition();
-    let partition = context.parts.replicas.partition(&name.topic, name.partition).ok()?;
-    let bytes = partition.log().retention().evictable_bytes();
-    (bytes > 0).then(|| tagged_field(RECLAIMABLE_BYTES_TAG, &bytes.to_be_bytes()))
+    let partition = context.parts.replicas.partition(&name.topic, name.partition).ok();
+    let evictable = partition.map_or(0, |it| it.log().retention().evictable_bytes());
+    let evictable = (evictable > 0).then(|| field(RECLAIMABLE_BYTES_TAG, evictable));
+    let files = FILES_PER_LOG + log.segment_count() as u64 * FILES_PER_SEGMENT;
+    evictable.into_iter().chain([field(INODE_COUNT_TAG, files)]).collect()
+}
+
+fn field(tag: u32, number: u64) -> UnknownTaggedField {
+    tagged_field(tag, &number.to_be_bytes())
 }
 
 fn asked_partitions(topics: &[DescribableLogDirTopic]) -> BTreeSet<(&str, i32)> {

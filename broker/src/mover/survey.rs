@@ -14,7 +14,8 @@ use ottla_moves::survey::{
     Availability, Disk, MeasuredLog, MoveLimits, Survey, SurveyedBroker, SurveyedPartition,
 };
 use ottla_protocol::additions::{
-    EXPENDABLE_BYTES_TAG, FLOOR_TAG, INODES_TAG, RECLAIMABLE_BYTES_TAG, array_of, data_of,
+    EXPENDABLE_BYTES_TAG, FLOOR_TAG, INODE_COUNT_TAG, INODES_TAG, RECLAIMABLE_BYTES_TAG, array_of,
+    data_of,
 };
 use ottla_protocol::messages::describe_log_dirs::DescribeLogDirsRequest;
 use ottla_protocol::messages::describe_log_dirs::response::{
@@ -113,6 +114,7 @@ fn disk(dir: &DescribeLogDirsResult) -> Disk {
         total_bytes,
         free_bytes: free_bytes.clamp(0, total_bytes),
         inodes_used_percent: number(fields, INODES_TAG).min(100),
+        bytes_per_inode: total_bytes.checked_div(number(fields, INODE_COUNT_TAG)).unwrap_or(0),
         expendable_bytes,
         // Version 0.3 sends only the bytes.
         has_floor: data_of(fields, FLOOR_TAG).is_some() || expendable_bytes > 0,
@@ -154,6 +156,7 @@ fn partitions(image: &MetadataImage, answers: &Answers) -> Vec<SurveyedPartition
                     disk,
                     bytes,
                     evictable_bytes: evictable_bytes(log),
+                    files: number(&log.unknown_tagged_fields, INODE_COUNT_TAG),
                 });
             }
         }

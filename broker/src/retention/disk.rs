@@ -22,7 +22,7 @@ use tracing::warn;
 
 use super::early::{ReliefRequest, WantedStart};
 use super::leaders::Leaders;
-use super::space::{evictable_bytes, is_in};
+use super::space::{FILES_PER_SEGMENT, evictable_bytes, is_in};
 use super::{RetentionWatch, id_of, on_thread};
 use crate::peers::Peers;
 use crate::replication::partition::Partition;
@@ -38,9 +38,6 @@ const AFTERMATH_MS: u64 = 5_000;
 
 /// A disk that is short for this long is reported.
 const REPORTED_AFTER_MS: u64 = 10_000;
-
-/// The records, and two indexes.
-const FILES_PER_SEGMENT: u64 = 3;
 
 type Requests = HashMap<BrokerId, ReliefRequest>;
 
@@ -245,6 +242,7 @@ impl Disk {
             reclaimable_bytes,
             tiered_bytes,
             expendable_bytes,
+            counts_inodes: self.state.counted_inodes.is_some(),
         };
         // The journal keeps recent segments open, with their space. Emptying it costs syncs.
         let tolerance = i128::from(survey.disk.total_bytes / 100);
@@ -267,20 +265,20 @@ impl Disk {
             |(since_ms, _): &(u64, Survey)| monotonic_ms() >= since_ms + REPORTED_AFTER_MS;
         let (_, survey) = self.state.shortage.filter(is_lasting)?;
         let (dir, percent) = (self.dir.path().display(), survey.disk.used_percent());
-        let cause = if self.state.relief.is_insufficient() {
-            let size = match self.state.counted_inodes {
-                Some(_) => "a few segments".to_owned(),
-                None => size_text(survey.expendable_bytes as f64),
-            };
+        let cause = if !self.state.relief.is_insufficient() {
+            "it waits for leaders to delete, for uploads to the bucket, or for a move to be \
+             reverted"
+                .to_owned()
+        } else if survey.counts_inodes {
+            "too few of its files are segments that may go early".to_owned()
+        } else {
+            let size = size_text(survey.expendable_bytes as f64);
             format!(
                 "only {size} may go early. The rest is younger, belongs to other topics or \
                  applications, or is needed by a group in retention.groups"
             )
-        } else {
-            "it waits for leaders to delete, for uploads to the bucket, or for a move to be reverted"
-                .to_owned()
         };
-        let unit = if self.state.counted_inodes.is_some() { " (counting inodes)" } else { "" };
+        let unit = if survey.counts_inodes { " (counting inodes)" } else { "" };
         Some(format!(
             "the disk of {dir} is {percent}% full{unit}, and retention.min.ms has not brought it \
              below {SHORT_PERCENT}%: {cause}"

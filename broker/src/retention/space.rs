@@ -8,6 +8,12 @@ use ottla_storage::disk::usage::VolumeUsage;
 use super::RetentionWatch;
 use crate::replication::partition::Partition;
 
+/// The records, two indexes and a snapshot of the producers.
+pub(crate) const FILES_PER_SEGMENT: u64 = 4;
+
+/// The directory, and what it has besides segments.
+pub(crate) const FILES_PER_LOG: u64 = 4;
+
 /// Both kinds of bytes are among those that the volume shows as used.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct DirSpace {

@@ -1,8 +1,8 @@
 //! A leader's part in a transfer. It first lets the successor copy its backlog while writes
 //! continue, and only then pauses them for the rest. So a pause is short, and a successor that
-//! hangs causes none.
+//! hangs causes none, unless the leader is shutting down and has no other.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,9 +11,8 @@ use ottla_common::types::Zxid;
 use ottla_metadata::watcher::ImageHandle;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
-use tracing::warn;
 
-use super::{BACKLOG_MS, Transfer, TransferReply, TransferRequest};
+use super::{ANSWER_TIMEOUT, BACKLOG_MS, ShutdownPause, Transfer, TransferReply, TransferRequest};
 use crate::replication::partition::Partition;
 use crate::replication::partition::pause::{CatchUp, WritePause};
 use crate::replication::replica_manager::ReplicaManager;
@@ -24,8 +23,13 @@ const IMAGE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a successor may take, before the pause and again during it.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long a pause lasts for a broker that has asked for it and then falls silent.
-const SILENCE_MAX: Duration = Duration::from_secs(5);
+/// How long a pause lasts for a broker that has asked for it and then falls silent. It may be
+/// waiting for another leader.
+const SILENCE_MAX: Duration = ANSWER_TIMEOUT.saturating_add(Duration::from_secs(1));
+
+/// When the three waits of a shutdown end, at the latest: for all followers, then for those of the
+/// partitions in which none has caught up, and then with all partitions paused.
+const SHUTDOWN_DEADLINES_MS: [u64; 3] = [1_000, 1_000 + BACKLOG_MS, 2_000 + BACKLOG_MS];
 
 /// The time between two looks at the successors, unless a look takes longer.
 const POLL_PAUSE: Duration = Duration::from_millis(1);
@@ -69,8 +73,8 @@ impl PausingLeader {
     }
 
     async fn pause(self: &Arc<Self>, transfers: Vec<Transfer>) -> TransferReply {
-        let first = catch_up(self.pending(transfers), CATCH_UP_TIMEOUT).await;
-        let second = catch_up(paused(first.ready), CATCH_UP_TIMEOUT).await;
+        let first = catch_up(self.pending(transfers), Instant::now() + CATCH_UP_TIMEOUT).await;
+        let second = catch_up(paused(first.ready), Instant::now() + CATCH_UP_TIMEOUT).await;
         let (leader, pause_id) = (self.clone(), fastrand::u64(..));
         self.pauses.lock().insert(pause_id, pauses(second.ready));
         tasks::spawn(async move {
@@ -81,18 +85,25 @@ impl PausingLeader {
         TransferReply { pause_id, lagging: lagging.map(|pending| pending.transfer).collect() }
     }
 
-    pub(super) async fn pause_for_shutdown(&self, transfers: Vec<Transfer>) -> Vec<WritePause> {
-        let mut first = catch_up(self.pending(transfers), CATCH_UP_TIMEOUT).await;
-        first.ready.append(&mut first.lagging);
-        let mut second = catch_up(paused(first.ready), Duration::from_millis(BACKLOG_MS)).await;
-        for Pending { transfer: Transfer { topic, partition, to, .. }, .. } in &second.lagging {
-            warn!(
-                topic, partition, successor = %to,
-                "the next leader has not caught up: the acks=1 records that it lacks will be lost"
-            );
+    pub(super) async fn pause_for_shutdown(&self, transfers: Vec<Transfer>) -> ShutdownPause {
+        let began = Instant::now();
+        let [for_all, for_any, last] =
+            SHUTDOWN_DEADLINES_MS.map(|millis| began + Duration::from_millis(millis));
+        let CaughtUp { mut ready, lagging } = catch_up(self.pending(transfers), for_all).await;
+        let image = self.image.load();
+        let staying = ready.iter().filter(|pending| image.is_electable(pending.transfer.to));
+        let covered: HashSet<_> =
+            staying.map(|it| it.partition.topic_partition().clone()).collect();
+        let mut needed = lagging;
+        needed.retain(|pending| !covered.contains(pending.partition.topic_partition()));
+        let mut second = catch_up(paused(needed), for_any).await;
+        ready.append(&mut second.ready);
+        let mut third = catch_up(paused(ready), last).await;
+        let complete = third.ready.iter().map(|pending| pending.transfer.clone()).collect();
+        for others in [&mut second.lagging, &mut third.lagging] {
+            third.ready.append(others);
         }
-        second.ready.append(&mut second.lagging);
-        pauses(second.ready)
+        ShutdownPause { complete, _pauses: pauses(third.ready) }
     }
 
     fn pending(&self, transfers: Vec<Transfer>) -> Vec<Pending> {
@@ -116,8 +127,8 @@ fn pauses(all: Vec<Pending>) -> Vec<WritePause> {
 }
 
 /// Waits until the successors have what is acknowledged now.
-async fn catch_up(all: Vec<Pending>, limit: Duration) -> CaughtUp {
-    let (deadline, mut ready) = (Instant::now() + limit, Vec::new());
+async fn catch_up(all: Vec<Pending>, deadline: Instant) -> CaughtUp {
+    let mut ready = Vec::new();
     let begin =
         |pending: Pending| (CatchUp::begin(&pending.partition, pending.transfer.to), pending);
     let mut waiting: Vec<_> = all.into_iter().map(begin).collect();

@@ -124,7 +124,7 @@ fn sized(survey: &Survey) -> Vec<SizedPartition> {
     let all = topics.flat_map(|(topic, partitions)| {
         partitions.iter().map(move |partition| SizedPartition {
             topic,
-            bytes: partition.lasting_bytes().unwrap_or(0),
+            bytes: partition.bytes.unwrap_or(0),
             replicas: partition.replicas.iter().map(|id| id.0).collect(),
         })
     });

@@ -47,7 +47,8 @@ pub fn begin(survey: &Survey, before: &MovePlans, new: NewDrain) -> Result<Begun
     let mut plans = before.clone();
     plans.insert(plan.clone());
     plans.supersede_healing(goal);
-    let loads = Loads::new(survey, &plans.moves);
+    let mut loads = Loads::new(survey, &plans.moves);
+    loads.awaits_evictions = true;
     let drained = drained_brokers(&plans);
     plans.racks = usable_racks(&loads, before, &drained);
     if running.is_some() {

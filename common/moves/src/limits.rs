@@ -46,7 +46,8 @@ pub(crate) const RELIEF_MARGIN_PERCENT: i64 = 5;
 /// A broker is filled only up to this far below the disk limit, so that no relief follows soon.
 pub(crate) const FILL_MARGIN_PERCENT: i64 = 10;
 
-/// How many replicas one round chooses to fill brokers, or to spread. The size of the others is estimated.
+/// How many replicas one round chooses to fill brokers, or to spread. The size of the others is
+/// estimated.
 pub(crate) const FILL_CHOICES_MAX: usize = 4000;
 
 /// How many partitions of a topic are compared for each of these choices.

@@ -54,7 +54,8 @@ impl BrokerLoad<'_> {
             Some(copy) => self.rooms(ceiling).find(|(index, _)| *index == copy.disk)?,
             None => self.roomiest(ceiling)?,
         };
-        let needed = partition.space_needed_on(self.id) + REPLICA_OVERHEAD_BYTES;
+        let needed = partition.room_needed_on(self.id, self.broker.disks.get(disk)?)
+            + REPLICA_OVERHEAD_BYTES;
         (needed <= room || partition.complete.contains(&self.id)).then_some(Place {
             disk,
             needed,
@@ -76,6 +77,8 @@ pub(crate) struct Loads<'a> {
     pub brokers: BTreeMap<BrokerId, BrokerLoad<'a>>,
     ceiling: Ceiling,
     is_limit_lowered: bool,
+    /// Whether each new replica is taken to evict what the bucket has before the next one comes.
+    pub awaits_evictions: bool,
 }
 
 impl<'a> Loads<'a> {
@@ -97,17 +100,24 @@ impl<'a> Loads<'a> {
                     continue;
                 }
                 let (copy, moved) = (partition.copy_on(id), chosen.get(&(partition.key, id)));
-                let bytes =
-                    partition.lasting_bytes().or(moved.map(|moved| moved.bytes)).unwrap_or(0);
+                let unmeasured = moved.filter(|_| partition.bytes.is_none());
+                let unmeasured =
+                    unmeasured.map_or(0, |moved| moved.bytes - copy.map_or(0, |it| it.bytes));
                 let disk = (copy.map(|copy| copy.disk))
                     .or_else(|| load.disk_at(&moved?.log_dir))
                     .or_else(|| load.roomiest(ceiling).map(|(index, _)| index));
-                if let Some(incoming) = disk.and_then(|disk| load.incoming.get_mut(disk)) {
-                    *incoming += (bytes - copy.map_or(0, |copy| copy.lasting_bytes())).max(0);
+                let mut disks = load.broker.disks.iter().zip(&mut load.incoming);
+                if let Some((disk, incoming)) = disk.and_then(|index| disks.nth(index)) {
+                    *incoming += partition.room_needed_on(id, disk).max(unmeasured);
                 }
             }
         }
-        Self { brokers, ceiling, is_limit_lowered: survey.is_limit_lowered }
+        Self {
+            brokers,
+            ceiling,
+            is_limit_lowered: survey.is_limit_lowered,
+            awaits_evictions: false,
+        }
     }
 
     /// The brokers that take replicas, in the order of their IDs.
@@ -132,7 +142,8 @@ impl<'a> Loads<'a> {
         let load = self.brokers.get_mut(&broker)?;
         let place = load.place_for(partition, ceiling)?;
         load.replicas += 1;
-        *load.incoming.get_mut(place.disk)? += place.needed;
+        let evicted = if self.awaits_evictions { partition.evictable_bytes() } else { 0 };
+        *load.incoming.get_mut(place.disk)? += (place.needed - evicted).max(REPLICA_OVERHEAD_BYTES);
         load.broker.disks.get(place.disk)
     }
 
@@ -166,7 +177,7 @@ impl<'a> Loads<'a> {
         let ceiling = Ceiling { percent: self.ceiling.percent + OVERRUN_PERCENT, ..self.ceiling };
         let is_overrun = disk.is_measured() && disk.room(*incoming, ceiling) < 0;
         if is_overrun {
-            *incoming -= partition.space_needed_on(moved.to);
+            *incoming -= partition.room_needed_on(moved.to, disk);
         }
         is_overrun
     }

@@ -73,6 +73,8 @@ pub struct Disk {
     pub free_bytes: i64,
     /// 0 on a file system without a limit.
     pub inodes_used_percent: i64,
+    /// Its size divided by its number of inodes; likewise.
+    pub bytes_per_inode: i64,
     /// The size of the replicas on it, without the segments that the bucket has.
     pub log_bytes: i64,
     /// The part of them that `retention.min.ms` lets go early. That is no room, since it would cost
@@ -110,6 +112,11 @@ impl Disk {
     /// Whether the inodes are scarcer than the bytes. The disk then counts as that full.
     pub(crate) fn lacks_inodes(&self) -> bool {
         self.usable_bytes() < self.free_bytes
+    }
+
+    /// The room that goes with a log's removal.
+    pub(crate) fn freed_by(&self, log: &MeasuredLog) -> i64 {
+        if self.lacks_inodes() { log.files * self.bytes_per_inode } else { log.lasting_bytes() }
     }
 
     fn usable_bytes(&self) -> i64 {
@@ -161,6 +168,8 @@ pub struct MeasuredLog {
     pub bytes: i64,
     /// The part of them that the bucket has, and that the broker evicts when it needs the space.
     pub evictable_bytes: i64,
+    /// An estimate of its inodes.
+    pub files: i64,
 }
 
 impl MeasuredLog {
@@ -186,16 +195,20 @@ impl SurveyedPartition {
         (bytes - self.copy_on(broker).map_or(0, |copy| copy.bytes)).max(0)
     }
 
-    /// The space that a replica keeps from others; `None` if it is unknown.
-    pub(crate) fn lasting_bytes(&self) -> Option<i64> {
+    /// The room that they take on a disk, in bytes or inodes. That includes the segments that the
+    /// bucket has: a replica copies them too, and may evict them later, or fail to.
+    pub(crate) fn room_needed_on(&self, broker: BrokerId, disk: &Disk) -> i64 {
+        let copied = self.copy_on(broker).map_or(0, |copy| copy.files);
         let complete = self.logs.iter().filter(|log| self.complete.contains(&log.broker));
-        complete.map(|log| log.lasting_bytes()).max().or(self.bytes)
+        let files =
+            complete.map(|log| log.files).max().filter(|_| !self.complete.contains(&broker));
+        self.missing_on(broker).max((files.unwrap_or(0) - copied) * disk.bytes_per_inode)
     }
 
-    /// How much more of it a replica needs.
-    pub(crate) fn space_needed_on(&self, broker: BrokerId) -> i64 {
-        let bytes = self.lasting_bytes().filter(|_| !self.complete.contains(&broker)).unwrap_or(0);
-        (bytes - self.copy_on(broker).map_or(0, |copy| copy.lasting_bytes())).max(0)
+    /// The bytes that a new replica can evict once it is complete.
+    pub(crate) fn evictable_bytes(&self) -> i64 {
+        let complete = self.logs.iter().filter(|log| self.complete.contains(&log.broker));
+        complete.map(|log| log.evictable_bytes).min().unwrap_or(0)
     }
 }
 

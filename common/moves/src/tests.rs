@@ -138,7 +138,8 @@ fn a_log_that_a_broker_still_has_needs_no_room_again() {
     let mut site = Site::new("aa", &[&[1]]);
     site.broker(2).disks[0].free_bytes = 21 * GB;
     assert!(site.drain(1).is_err());
-    let copy = MeasuredLog { broker: BrokerId(2), disk: 0, bytes: GB / 2, evictable_bytes: 0 };
+    let copy =
+        MeasuredLog { broker: BrokerId(2), disk: 0, bytes: GB / 2, evictable_bytes: 0, files: 8 };
     site.survey.partitions[0].logs.push(copy);
     assert_eq!(site.drain(1), Ok(None));
 }
@@ -159,20 +160,35 @@ fn records_that_may_go_early_are_no_room_whatever_the_limit() {
 }
 
 #[test]
-fn segments_that_the_bucket_has_need_no_room() {
-    let mut site = Site::new("aa", &[&[1]]);
-    site.broker(2).disks[0].free_bytes = 21 * GB;
-    assert!(site.drain(1).is_err());
-    let log = MeasuredLog { broker: BrokerId(1), disk: 0, bytes: GB, evictable_bytes: GB / 2 };
-    site.survey.partitions[0].logs.push(log);
+fn a_tiered_replica_needs_room_for_its_whole_copy_until_it_is_complete() {
+    let site_with = |free_bytes| {
+        let mut site = Site::new("aa", &[&[1], &[1]]);
+        site.broker(2).disks[0].free_bytes = free_bytes;
+        let (broker, evictable_bytes) = (BrokerId(1), GB);
+        let log = MeasuredLog { broker, disk: 0, bytes: GB, evictable_bytes, files: 8 };
+        site.survey.partitions.iter_mut().for_each(|partition| partition.logs = vec![log]);
+        site
+    };
+    assert!(site_with(21 * GB).drain(1).is_err());
+    let mut site = site_with(22 * GB);
     assert_eq!(site.drain(1), Ok(None));
+    assert_eq!(site.next_replicas().len(), 1, "one at a time");
 }
 
 #[test]
-fn a_disk_without_inodes_has_no_room() {
-    let mut site = Site::new("aa", &[&[1]]);
-    site.broker(2).disks[0].inodes_used_percent = 90;
-    assert!(site.drain(1).unwrap_err().contains("90 % of its inodes used"));
+fn a_replica_needs_room_for_its_files() {
+    let drain = |inodes_used_percent, files| {
+        let mut site = Site::new("aa", &[&[1]]);
+        let disk = &mut site.broker(2).disks[0];
+        (disk.inodes_used_percent, disk.bytes_per_inode) = (inodes_used_percent, GB / 10);
+        let log =
+            MeasuredLog { broker: BrokerId(1), disk: 0, bytes: GB, evictable_bytes: 0, files };
+        site.survey.partitions[0].logs = vec![log];
+        site.drain(1)
+    };
+    assert_eq!(drain(70, 90), Ok(None));
+    assert!(drain(70, 110).is_err());
+    assert!(drain(90, 8).unwrap_err().contains("90 % of its inodes used"));
 }
 
 #[test]

@@ -52,6 +52,8 @@ pub const EXPENDABLE_BYTES_TAG: u32 = 10_001;
 pub const FLOOR_TAG: u32 = 10_002;
 /// In a directory with a limit on inodes: the percentage that is used, as a `u64`.
 pub const INODES_TAG: u32 = 10_003;
+/// Likewise: their number. In a partition: an estimate of those that it takes.
+pub const INODE_COUNT_TAG: u32 = 10_004;
 
 // DeleteTopics.
 pub const TRASH_TAG: u32 = 10_000;

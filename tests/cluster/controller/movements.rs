@@ -134,7 +134,8 @@ async fn a_reassignment_moves_the_replicas_and_the_leader() {
     assert_eq!(reassign(&admin, Some(&[3, 4])).await, None);
     until(&brokers, 1, |partition| partition.replicas == ids(&[3, 4])).await;
     let moved = partition(&brokers, 1);
-    assert_eq!((moved.leader, moved.leader_epoch), (Some(BrokerId(3)), 1));
+    // One epoch for the transfer, and one for the removal of the old replicas.
+    assert_eq!((moved.leader, moved.leader_epoch), (Some(BrokerId(3)), 2));
     assert_eq!((moved.adding.len(), moved.removing.len()), (0, 0));
     assert!(moved.isr.len() == 2 && admin.list_partition_reassignments().await.unwrap().is_empty());
     assert_eq!(reassign(&admin, Some(&[4, 3])).await, None, "another order");

@@ -47,8 +47,8 @@ async fn produce(brokers: &Brokers, topic: &str, values: std::ops::Range<usize>)
     let producer = Producer::new(connect(brokers).await, options).unwrap();
     for value in values {
         let text = value.to_string();
-        let record =
-            ProducerRecord { topic, value: Some(text.as_bytes()), ..ProducerRecord::default() };
+        let value = Some(text.as_bytes());
+        let record = ProducerRecord { topic, key: value, value, ..ProducerRecord::default() };
         producer.send(record).await.unwrap().await.unwrap();
     }
     producer.close(TIMEOUT).await;
@@ -182,20 +182,44 @@ async fn restore_as_new(brokers: &mut Brokers, copy: &Path) {
 #[tokio::test(flavor = "multi_thread")]
 #[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
 async fn a_replica_that_has_moved_since_the_backup_is_used_where_it_is() {
+    restore_after_moves(false).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
+async fn so_is_one_that_was_moving_during_the_backup() {
+    restore_after_moves(true).await;
+}
+
+async fn restore_after_moves(are_moves_in_backup: bool) {
     let mut brokers = Brokers::start(2, &[SHORT_SESSIONS]).await.unwrap();
     let topics = [("written", 20), ("quiet", 10)];
     let admin = Admin::new(connect(&brokers).await);
-    for (name, _) in topics {
+    // A leftover of a compacted partition is emptied when a move begins.
+    for ((name, _), policy) in topics.into_iter().zip(["delete", "compact"]) {
         let assignments = [(0, vec![BrokerId(1)])].into();
-        admin.create_topic(&NewTopic { assignments, ..NewTopic::new(name, -1, -1) }).await.unwrap();
+        let configs = [("cleanup.policy".to_owned(), policy.to_owned())].into();
+        let topic = NewTopic { assignments, configs, ..NewTopic::new(name, -1, -1) };
+        admin.create_topic(&topic).await.unwrap();
         produce(&brokers, name, 0..10).await;
+    }
+    let start_moves = async || {
+        let moves = topics.map(|(name, _)| (TopicPartition::new(name, 0), Some(vec![BrokerId(2)])));
+        let results = admin.alter_partition_reassignments(&moves.into()).await.unwrap();
+        assert!(results.iter().all(|(_, result)| result.is_ok()), "{results:?}");
+    };
+    brokers.stop_broker(2).await.unwrap();
+    if are_moves_in_backup {
+        start_moves().await;
     }
     let copy = ottla_testing::folder();
     brokers.restart_coordinator(|folder| copy_folder(folder, copy.path())).await.unwrap();
+    brokers.start_broker(2).await.unwrap();
+    if !are_moves_in_backup {
+        start_moves().await;
+    }
 
     for (name, count) in topics {
-        let moved = [(TopicPartition::new(name, 0), Some(vec![BrokerId(2)]))].into();
-        admin.alter_partition_reassignments(&moved).await.unwrap().remove(0).1.unwrap();
         let old_log = brokers.folder(1).join(format!("0/{name}-0"));
         Polling::every_ms(50, TIMEOUT)
             .until_true("the log has moved", async || !old_log.exists())

@@ -167,6 +167,28 @@ async fn a_shutdown_loses_nothing() {
     assert_nothing_is_lost_by(async |site| site.brokers.stop_broker(1).await.unwrap()).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
+async fn a_shutdown_passes_over_a_follower_that_lags() {
+    let mut site = Site::start().await;
+    site.brokers.start_broker(3).await.unwrap();
+    let image = &site.brokers.broker(1).parts().image;
+    image.wait_until(TIMEOUT, |image| image.brokers.len() == 3).await.unwrap();
+    site.reassign(&[1, 2, 3]).await;
+    let is_whole = async || site.state().isr.len() == 3 && site.state().adding.is_empty();
+    Polling::every_ms(10, TIMEOUT).until_true("broker 3 is in sync", is_whole).await;
+    site.disk.hangs.store(true, Ordering::Relaxed);
+    let (hang, producer) = (Hang(site.disk.clone()), site.producer().await);
+    for number in 0..10 {
+        write(&producer, number).await;
+    }
+    site.brokers.stop_broker(1).await.unwrap();
+    drop(hang);
+    assert_eq!(site.read(9).await, (0..10).collect());
+    assert_eq!(site.state().leader, Some(BrokerId(3)));
+    site.brokers.stop().await;
+}
+
 /// Ends the hang when it is dropped, so that a test that fails leaves no thread hanging.
 struct Hang(Arc<SlowDisk>);
 

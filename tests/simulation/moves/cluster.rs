@@ -157,8 +157,8 @@ pub(crate) fn index(id: BrokerId) -> usize {
 }
 
 impl Cluster {
-    /// Disks are of unequal size, and 20 to 75 % full. Half of the clusters have topics with a floor,
-    /// and a broker in a quarter of them lacks a listener.
+    /// Disks are of unequal size, and 20 to 75 % full. Half of the clusters have topics with a
+    /// floor, and a broker in a quarter of them lacks a listener.
     pub(crate) fn random(rng: &mut Rng, size: Size) -> Self {
         let (brokers, topics, per_topic) = match size {
             Size::Small => (rng.i32(4..=12), rng.u128(1..=8), rng.i32(1..=25)),
@@ -195,7 +195,7 @@ impl Cluster {
                 let uploaded_bytes = if is_tiered { bytes / 100 * rng.i64(50..100) } else { 0 };
                 let log = |&broker: &BrokerId| {
                     let disk = rng.usize(..cluster.brokers[index(broker)].volumes.len());
-                    MeasuredLog { broker, disk, bytes, evictable_bytes: uploaded_bytes }
+                    MeasuredLog { broker, disk, bytes, evictable_bytes: uploaded_bytes, files: 8 }
                 };
                 let logs = replicas.iter().map(log).collect();
                 let (leader, isr) = (Some(replicas[0]), replicas.clone());
@@ -227,8 +227,9 @@ impl Cluster {
 
     /// The running brokers that lack the listener, unlike most others.
     pub(crate) fn lacked_services(&self) -> BTreeMap<BrokerId, String> {
+        let stopped = self.brokers.iter().filter(|broker| !broker.is_up).count();
         let running = (0..).map(BrokerId).zip(&self.brokers).filter(|(_, broker)| broker.is_up);
-        lacked_services(&running.map(|(id, broker)| (id, broker.services())).collect())
+        lacked_services(&running.map(|(id, broker)| (id, broker.services())).collect(), stopped)
     }
 
     /// By broker and disk.
@@ -273,6 +274,7 @@ impl Cluster {
                     total_bytes: volume.total_bytes,
                     free_bytes: (volume.total_bytes - volume.foreign_bytes - log_bytes).max(0),
                     inodes_used_percent: 0,
+                    bytes_per_inode: 0,
                     log_bytes,
                     expendable_bytes: expendable[index(id)][number],
                     has_floor: floors[index(id)][number] > 0,

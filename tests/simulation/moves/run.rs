@@ -195,8 +195,8 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// Grows the disks, and starts the brokers with all listeners. One that is being drained stays dead, unless it has
-    /// the last copy of a partition.
+    /// Grows the disks, and starts the brokers with all listeners. One that is being drained stays
+    /// dead, unless it has the last copy of a partition.
     fn repair(&mut self) {
         let partitions = self.cluster.partitions.values();
         let leaderless = partitions.clone().filter(|held| held.state.leader.is_none());
@@ -298,7 +298,13 @@ impl<'a> Run<'a> {
         let partition =
             self.cluster.partitions.get_mut(&moved.partition).context("no partition")?;
         let disk: usize = moved.log_dir.parse()?;
-        partition.logs.push(MeasuredLog { broker: moved.to, disk, bytes: 0, evictable_bytes: 0 });
+        partition.logs.push(MeasuredLog {
+            broker: moved.to,
+            disk,
+            bytes: 0,
+            evictable_bytes: 0,
+            files: 8,
+        });
         final_bytes[disk] += partition.lasting_bytes();
         let volume = &broker.volumes[disk];
         let limit = volume.total_bytes / 100 * limit_percent;

@@ -25,7 +25,14 @@ impl MetadataImage {
 
     pub(super) fn compare_services(&mut self) {
         let services = self.brokers.iter().map(|(id, broker)| (*id, self.services_of(broker)));
-        self.lacked_services = lacked_services(&services.collect());
+        let services = services.collect();
+        self.lacked_services = lacked_services(&services, 0);
+        if !self.lacked_services.is_empty() {
+            let partitions = self.topics.values().flat_map(|topic| &topic.partitions);
+            let replicas = partitions.flat_map(|partition| &partition.replicas);
+            let stopped = BTreeSet::from_iter(replicas.filter(|id| !self.brokers.contains_key(id)));
+            self.lacked_services = lacked_services(&services, stopped.len());
+        }
     }
 
     pub fn lacks_service(&self, id: BrokerId) -> bool {
@@ -36,8 +43,8 @@ impl MetadataImage {
     pub fn lack_of(&self, id: BrokerId) -> Option<String> {
         let service = self.lacked_services.get(&id)?;
         Some(format!(
-            "broker {id} lacks {service}, which most other brokers have, so it gets replicas and \
-             leaderships only if no other broker can take them; configure it like the others"
+            "broker {id} lacks {service}, which most other brokers have, so moves give it no \
+             replicas, and it leads only if no other broker can; configure it like the others"
         ))
     }
 

@@ -140,8 +140,16 @@ impl LogAudit {
             let Some(state) = topic.and_then(|topic| topic.partition(name.partition)) else {
                 return true;
             };
-            if state.replicas.contains(broker_id) {
+            // The backup may be from during the move.
+            let is_arriving = is_restored
+                && state.adding.contains(broker_id)
+                && !state.isr.contains(broker_id)
+                && !state.elr.contains(broker_id);
+            if state.replicas.contains(broker_id) && !is_arriving {
                 return false;
+            }
+            if is_arriving && state.leader.is_some_and(|id| image.brokers.contains_key(&id)) {
+                return true;
             }
             let Some(leader_epoch) = found.leader_epoch else { return false };
             let claim = Claim { partition: name.partition, leader_epoch };
@@ -159,7 +167,7 @@ impl LogAudit {
                 Ok(_) => warn!(
                     topic = %name, partitions = claims.len(),
                     "this broker has logs that are newer than their partitions' states, as after a \
-                     restore of the coordinators: joined their replicas. The most complete will lead"
+                     restore of the coordinators: joined their replicas. The most complete leads"
                 ),
                 // The next image shows the change that was faster.
                 Err(error) if error.refusal().is_some() && error.is_lost_race_behind(0) => {}

@@ -66,9 +66,13 @@ impl LogDir {
 
     pub(crate) fn free_spare_replicas(&self) {
         let spare = self.trash().spare_bytes();
-        let Some((total, free)) = (spare > 0).then(|| self.scarcest_bytes()).flatten() else {
+        let Some(volume) = (spare > 0).then(|| self.volume_usage()).flatten() else { return };
+        // Their sizes say nothing about their files, and the controller counts those as used.
+        if volume.inodes.is_some_and(|inodes| inodes.free < inodes.total / 2) {
+            while self.trash().free_spare().is_some() {}
             return;
-        };
+        }
+        let (total, free) = (volume.total_bytes, volume.free_bytes);
         let removed = self.file_system().background().removed_bytes();
         let mut lacking = (total / SPARE_SHARE).saturating_sub(free + removed);
         while lacking > 0

@@ -27,12 +27,20 @@ impl Absences {
         let racks = is_rack_down.iter().filter(|(_, is_down)| **is_down);
         let racks: Vec<&str> = racks.filter_map(|(rack, _)| rack.ok()).collect();
         let (down, all) = (brokers.len(), survey.members.len());
-        let outage = if down * 3 > all {
+        let looping = brokers.iter().find(|id| survey.broker(**id).crash_loop.is_some());
+        let is_outage =
+            down * 3 > all || (!racks.is_empty() && racks.len() * 3 >= is_rack_down.len());
+        let outage = if let Some(id) = looping.filter(|_| is_outage) {
+            Some(format!(
+                "too many brokers or racks are down, counting broker {id}, which keeps \
+                 restarting; its log shows why"
+            ))
+        } else if down * 3 > all {
             Some(format!(
                 "over a third of the brokers are down ({down} of {all}); start them, or if they \
                  are lost, add brokers or drain them"
             ))
-        } else if !racks.is_empty() && racks.len() * 3 >= is_rack_down.len() {
+        } else if is_outage {
             let racks = racks.join(" and rack ");
             Some(format!("no broker of rack {racks} is running; start one, or add one there"))
         } else {

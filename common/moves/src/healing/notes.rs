@@ -26,6 +26,9 @@ pub(super) fn of_brokers(survey: &Survey, plans: &MovePlans) -> Vec<String> {
         let is_replaced =
             !survey.members.contains(&id) && ended.any(|plan| plan.goal == Goal::Replace(id));
         notes.extend(match broker.availability {
+            Availability::Down if is_replaced && broker.crash_loop.is_some() => {
+                Some(format!("broker {id} keeps restarting, and was replaced; its log shows why"))
+            }
             Availability::Down if is_replaced => Some(format!(
                 "broker {id} was replaced; unless it will return, run \"ottla cluster remove {id}\""
             )),

@@ -84,9 +84,9 @@ impl<'a> Reliefs<'a> {
             for log in &partition.logs {
                 let Some(full) = disks.get_mut(&(log.broker, log.disk)) else { continue };
                 if partition.replicas.contains(&log.broker) {
-                    full.staying.push((partition, log.lasting_bytes()));
+                    full.staying.push((partition, full.disk.freed_by(log)));
                 } else {
-                    full.leaving_bytes += log.lasting_bytes();
+                    full.leaving_bytes += full.disk.freed_by(log);
                 }
             }
         }
@@ -94,14 +94,15 @@ impl<'a> Reliefs<'a> {
     }
 
     /// Few large replicas rather than many small ones, but none that is far too large if the others
-    /// suffice. Empty ones stay, unless other files or their inodes fill the disk.
+    /// suffice. Empty ones stay, unless other files fill the disk.
     fn in_order(&self, full: &FullDisk<'a>) -> Vec<(&'a SurveyedPartition, i64)> {
         let (mut replicas, excess) = (full.staying.clone(), full.excess(self.target));
         let sum_up_to = |bytes_max: i64| -> i64 {
             full.staying.iter().map(|(_, bytes)| *bytes).filter(|bytes| *bytes <= bytes_max).sum()
         };
-        if sum_up_to(i64::MAX) >= full.excess(self.limit) && !full.disk.lacks_inodes() {
-            replicas.retain(|(_, bytes)| *bytes >= REPLICA_OVERHEAD_BYTES);
+        if sum_up_to(i64::MAX) >= full.excess(self.limit) {
+            replicas
+                .retain(|(_, bytes)| *bytes >= REPLICA_OVERHEAD_BYTES || full.disk.lacks_inodes());
         }
         let small_ones_suffice = sum_up_to(2 * excess) >= excess;
         replicas.sort_by_key(|&(_, bytes)| {

@@ -56,7 +56,8 @@ impl Site {
     }
 
     fn use_disk(&mut self, id: i32, percent: i64) {
-        let log = MeasuredLog { broker: BrokerId(id), disk: 0, bytes: GB, evictable_bytes: 0 };
+        let log =
+            MeasuredLog { broker: BrokerId(id), disk: 0, bytes: GB, evictable_bytes: 0, files: 8 };
         let partitions = self.survey.partitions.iter_mut();
         let held = partitions.filter(|partition| partition.replicas.contains(&log.broker));
         let mut log_bytes = 0;
@@ -308,6 +309,7 @@ fn a_replacement_leaves_a_disk_that_stays_stalled() {
         disk: 0,
         bytes: 1,
         evictable_bytes: 0,
+        files: 8,
     });
     site.stalls.observe(&site.survey, &site.plans.moves, 0);
     site.stall_disk(2);

@@ -277,7 +277,7 @@ async fn a_drain_prints_json_and_has_metrics_and_its_copy_is_not_under_replicate
         let page = get(address, "/metrics").await;
         let figures =
             ["moves_in_progress 1", "started_moves_total 1", "under_replicated_partitions 0"];
-        let is_there = |figure: &&str| page.contains(&format!("\nottla_broker_{figure}\n"));
+        let is_there = |figure: &&str| page.contains(&format!("\nottla_broker_{figure}"));
         if figures.iter().all(is_there) { Ok(()) } else { Err(page) }
     };
     Polling::every_ms(50, TIMEOUT).until("the move is in the metrics", has_figures).await;

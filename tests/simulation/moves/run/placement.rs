@@ -22,8 +22,8 @@ struct Placement<'a> {
 }
 
 impl Placement<'_> {
-    /// A broker that could take the replica of `from`, keep the partition in at least `racks` racks,
-    /// and stay below this percentage.
+    /// A broker that could take the replica of `from`, keep the partition in at least `racks`
+    /// racks, and stay below this percentage.
     fn receiver(
         &self,
         held: &Partition,
@@ -42,7 +42,7 @@ impl Placement<'_> {
         self.open.iter().copied().filter(|to| !replicas.contains(to)).find(|&to| {
             let after = Vec::from_iter(replicas.iter().map(|&id| if id == from { to } else { id }));
             let mut disks = brokers[index(to)].volumes.iter().zip(&self.used[index(to)]);
-            let needed = held.lasting_bytes() + SLACK_BYTES;
+            let needed = held.bytes + SLACK_BYTES;
             self.cluster.count_racks(&after) >= racks
                 && disks.any(|(volume, used)| used + needed <= volume.total_bytes / 100 * percent)
         })

@@ -69,6 +69,9 @@ pub(super) fn ops(topic: &TopicImage, claims: &[Claim], broker_id: BrokerId) -> 
 /// taken all places, it stays only until the others are in sync.
 fn assignment(state: &PartitionImage, broker_id: BrokerId) -> PartitionAssignment {
     let PartitionImage { mut replicas, mut adding, mut removing, isr, elr, .. } = state.clone();
+    if replicas.contains(&broker_id) {
+        return PartitionAssignment { replicas, adding, removing };
+    }
     let places = replicas.iter_mut().filter(|id| !adding.contains(id) && !removing.contains(id));
     let leaving = match places.min_by_key(|id| isr.contains(id) || elr.contains(id)) {
         Some(place) => std::mem::replace(place, broker_id),

@@ -210,6 +210,8 @@ fn who_left_does_not_come_back_by_what_it_said_before() {
     // Nothing was committed without it, so it still has all committed records.
     assert_eq!(propose(&mut leadership, 13, 12 + LAG_MS), None);
     fetch(&mut leadership, 2, 12, 13, 13 + LAG_MS);
+    assert_eq!(propose(&mut leadership, 13, 13 + LAG_MS), None, "the last may be acknowledged");
+    fetch(&mut leadership, 2, 13, 13, 13 + LAG_MS);
     let proposal = propose(&mut leadership, 13, 13 + LAG_MS).unwrap();
     assert_eq!(proposal.joining, [(BrokerId(2), BrokerEpoch(7))]);
 }
@@ -360,11 +362,13 @@ fn nothing_is_committed_while_somebody_is_eligible_who_may_not_have_it() {
 #[test]
 fn who_joins_far_behind_the_end_is_given_the_whole_time_to_catch_up() {
     let mut leadership = led_by_one(&[1]);
-    fetch(&mut leadership, 2, 10, 500, 0);
+    fetch(&mut leadership, 2, 10, 10, 59_500);
+    fetch(&mut leadership, 2, 10, 500, 59_500);
     let proposal = propose(&mut leadership, 500, 60_000).unwrap();
     assert_eq!(proposal.state.isr, ids(&[1, 2]));
     leadership.resolve(&proposal, Outcome::Written);
     assert_eq!(propose(&mut leadership, 500, 60_001), None, "it has just joined");
+    assert_eq!(propose(&mut leadership, 500, 60_000 + LAG_MS), None);
     assert!(propose(&mut leadership, 500, 60_002 + LAG_MS).is_some());
 }
 

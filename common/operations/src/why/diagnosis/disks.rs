@@ -25,8 +25,8 @@ const FREE_SPACE: &str = "Make room: lower the retention of the largest topics (
                           retention.groups, let those groups catch up instead: a lower \
                           retention.bytes deletes their unread records.";
 
-const FREE_INODES: &str = "Remove files that other programs have left there, lower the retention of \
-                           topics with many small segments, or move partitions away. A higher \
+const FREE_INODES: &str = "Remove files that other programs have left there, lower the retention \
+                           of topics with many small segments, or move partitions away. A higher \
                            segment.bytes or segment.ms makes fewer files.";
 
 fn lacks_inodes(dir: &DirReport, percent: u64) -> bool {
@@ -59,7 +59,7 @@ pub(super) fn failed(evidence: &Evidence) -> Option<Finding> {
         ),
         None if lacks_inodes(dir, 1) => (
             format!(
-                "The disk of log directory {path} of broker {id} has no inodes left, so writes fail."
+                "The disk of log directory {path} of broker {id} is out of inodes, so writes fail."
             ),
             FREE_INODES,
         ),

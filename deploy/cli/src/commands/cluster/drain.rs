@@ -30,7 +30,8 @@ pub(crate) async fn drain(
             let left = left?;
             let state = if left.is_some() { "draining" } else { "drained" };
             let replicas_left = left.unwrap_or(0);
-            print_json(context.output, &json!({ "broker": broker.0, "state": state, "replicas_left": replicas_left }))
+            let row = json!({ "broker": broker.0, "state": state, "replicas_left": replicas_left });
+            print_json(context.output, &row)
         }
         Ok(()) = tokio::signal::ctrl_c() => {
             eprintln!("The controller continues; \"ottla cluster undrain {broker}\" stops it");
