@@ -10,4 +10,4 @@ mod panics;
 mod pipeline;
 mod resignation;
 mod tombstones;
-mod transfers;
+pub(crate) mod transfers;

@@ -43,7 +43,7 @@ impl ClusterAdmin {
         };
         info!(%broker_id, "controlled shutdown: moving leaders to other brokers");
         let moved = async {
-            let _pauses = self.prepare_successors().await;
+            let _pauses = successors::prepare(self).await;
             is_leaving.store(true, Ordering::Release);
             announce_shutdown(&self.client, broker_id, registered.broker_epoch).await?;
             let is_done = |image: &MetadataImage| !can_move_anything(image, &self.config);

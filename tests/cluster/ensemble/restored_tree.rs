@@ -6,6 +6,7 @@
 //! counts the repairs.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_client::admin::{Admin, NewTopic};
@@ -22,9 +23,12 @@ use ottla_coordinator::consensus::raft::Member;
 use ottla_metadata::image::MetadataImage;
 use ottla_protocol::metadata_age;
 use ottla_protocol::records::RecordLimits;
+use ottla_storage::disk::files::FileSystem;
 use ottla_tests::brokers::Brokers;
 use ottla_tests::polling::Polling;
 use ottla_tests::proxy::Proxy;
+
+use crate::replication::transfers::{Hang, SlowDisk};
 
 /// The timeout for everything that a test waits for.
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -192,7 +196,11 @@ async fn so_is_one_that_was_moving_during_the_backup() {
 }
 
 async fn restore_after_moves(are_moves_in_backup: bool) {
-    let mut brokers = Brokers::start(2, &[SHORT_SESSIONS]).await.unwrap();
+    let mut brokers = Brokers::start(1, &[]).await.unwrap();
+    let disk = Arc::<SlowDisk>::default();
+    brokers.start_broker_on(2, FileSystem::with_hook(disk.clone())).await.unwrap();
+    let image = &brokers.broker(1).parts().image;
+    image.wait_until(TIMEOUT, |image| image.brokers.len() == 2).await.unwrap();
     let topics = [("written", 20), ("quiet", 10)];
     let admin = Admin::new(connect(&brokers).await);
     // A leftover of a compacted partition is emptied when a move begins.
@@ -208,13 +216,13 @@ async fn restore_after_moves(are_moves_in_backup: bool) {
         let results = admin.alter_partition_reassignments(&moves.into()).await.unwrap();
         assert!(results.iter().all(|(_, result)| result.is_ok()), "{results:?}");
     };
-    brokers.stop_broker(2).await.unwrap();
+    let hang = Hang::begin(&disk);
     if are_moves_in_backup {
         start_moves().await;
     }
     let copy = ottla_testing::folder();
     brokers.restart_coordinator(|folder| copy_folder(folder, copy.path())).await.unwrap();
-    brokers.start_broker(2).await.unwrap();
+    drop(hang);
     if !are_moves_in_backup {
         start_moves().await;
     }

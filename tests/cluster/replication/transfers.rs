@@ -24,7 +24,7 @@ const TOPIC: &str = "clicks";
 
 /// Writes segments slowly, so that a follower on it is always some records behind.
 #[derive(Debug, Default)]
-struct SlowDisk {
+pub(crate) struct SlowDisk {
     hangs: AtomicBool,
 }
 
@@ -177,8 +177,7 @@ async fn a_shutdown_passes_over_a_follower_that_lags() {
     site.reassign(&[1, 2, 3]).await;
     let is_whole = async || site.state().isr.len() == 3 && site.state().adding.is_empty();
     Polling::every_ms(10, TIMEOUT).until_true("broker 3 is in sync", is_whole).await;
-    site.disk.hangs.store(true, Ordering::Relaxed);
-    let (hang, producer) = (Hang(site.disk.clone()), site.producer().await);
+    let (hang, producer) = (Hang::begin(&site.disk), site.producer().await);
     for number in 0..10 {
         write(&producer, number).await;
     }
@@ -190,7 +189,14 @@ async fn a_shutdown_passes_over_a_follower_that_lags() {
 }
 
 /// Ends the hang when it is dropped, so that a test that fails leaves no thread hanging.
-struct Hang(Arc<SlowDisk>);
+pub(crate) struct Hang(Arc<SlowDisk>);
+
+impl Hang {
+    pub(crate) fn begin(disk: &Arc<SlowDisk>) -> Self {
+        disk.hangs.store(true, Ordering::Relaxed);
+        Self(disk.clone())
+    }
+}
 
 impl Drop for Hang {
     fn drop(&mut self) {
@@ -212,8 +218,7 @@ async fn a_successor_that_hangs_is_reported_is_not_elected_and_blocks_no_shutdow
     };
     assert!(!has_backlog().await);
 
-    site.disk.hangs.store(true, Ordering::Relaxed);
-    let hang = Hang(site.disk.clone());
+    let hang = Hang::begin(&site.disk);
     write(&producer, 1).await;
     Polling::every_ms(100, TIMEOUT).until_true("health names the backlog", has_backlog).await;
     site.elect().await;

@@ -108,7 +108,9 @@ impl<'a> Run<'a> {
         match self.rng.u8(..24) {
             0 | 1 => {
                 broker.is_up = false;
-                self.started.remove(&id);
+                // That may also change whether most brokers have the listener.
+                let brokers = &self.cluster.brokers;
+                self.started.retain(|to, _| *to != id && brokers[index(*to)].has_listener);
             }
             2 | 3 => {
                 let volume = self.rng.choice(&mut broker.volumes).context("no disk")?;

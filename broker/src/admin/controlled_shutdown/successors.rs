@@ -1,6 +1,6 @@
 //! Makes sure that whichever follower succeeds a stopping leader has all acknowledged records. The
 //! controller does not know how far the followers are, so where only some of them have caught up,
-//! the leader hands over to one of those by itself.
+//! the leader hands over to one of those by itadmin.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -18,45 +18,41 @@ use crate::transfers::{ShutdownPause, Transfer};
 /// A second round is for the leaderships that another stopping broker has passed on meanwhile.
 const ROUNDS_MAX: usize = 2;
 
-impl ClusterAdmin {
-    pub(super) async fn prepare_successors(&self) -> Vec<ShutdownPause> {
-        let (mut pauses, mut seen) = (Vec::new(), HashSet::new());
-        for _ in 0..ROUNDS_MAX {
-            let mut new = possible_transfers(&self.image.load(), self.config.broker_id);
-            new.retain(|transfer| seen.insert(transfer.clone()));
-            pauses.push(self.transfers.pause_for_shutdown(new).await);
-        }
-        let image = self.image.load();
-        let mut followers: BTreeMap<_, (Vec<BrokerId>, bool)> = BTreeMap::new();
-        for transfer in possible_transfers(&image, self.config.broker_id) {
-            let is_complete = pauses.iter().any(|pause| pause.complete.contains(&transfer));
-            let (complete, has_laggard) =
-                followers.entry((transfer.topic, transfer.partition)).or_default();
-            complete.extend(is_complete.then_some(transfer.to));
-            *has_laggard |= !is_complete;
-        }
-        let mut changes = Vec::new();
-        for ((topic, partition), (complete, _)) in followers.iter().filter(|(_, it)| it.1) {
-            match image.topic(topic).and_then(|topic| pass(&image, topic, *partition, complete)) {
-                Some(change) => changes.push(change),
-                None => warn!(
-                    topic,
-                    partition,
-                    "no follower has caught up: the acks=1 records that the next leader lacks will \
-                     be lost"
-                ),
-            }
-        }
-        let guard = broker_epoch_check(&image, Some(self.config.broker_id)).pop();
-        if let Some(guard) = guard.filter(|_| !changes.is_empty())
-            && !write(&self.client, &guard, changes).await.is_ok_and(|it| it.lost.is_empty())
-        {
-            warn!(
-                "cannot hand over to the followers that have caught up: acks=1 records may be lost"
-            );
-        }
-        pauses
+pub(super) async fn prepare(admin: &ClusterAdmin) -> Vec<ShutdownPause> {
+    let (mut pauses, mut seen) = (Vec::new(), HashSet::new());
+    for _ in 0..ROUNDS_MAX {
+        let mut new = possible_transfers(&admin.image.load(), admin.config.broker_id);
+        new.retain(|transfer| seen.insert(transfer.clone()));
+        pauses.push(admin.transfers.pause_for_shutdown(new).await);
     }
+    let image = admin.image.load();
+    let mut followers: BTreeMap<_, (Vec<BrokerId>, bool)> = BTreeMap::new();
+    for transfer in possible_transfers(&image, admin.config.broker_id) {
+        let is_complete = pauses.iter().any(|pause| pause.complete.contains(&transfer));
+        let (complete, has_laggard) =
+            followers.entry((transfer.topic, transfer.partition)).or_default();
+        complete.extend(is_complete.then_some(transfer.to));
+        *has_laggard |= !is_complete;
+    }
+    let mut changes = Vec::new();
+    for ((topic, partition), (complete, _)) in followers.iter().filter(|(_, it)| it.1) {
+        match image.topic(topic).and_then(|topic| pass(&image, topic, *partition, complete)) {
+            Some(change) => changes.push(change),
+            None => warn!(
+                topic,
+                partition,
+                "no follower has caught up: the acks=1 records that the next leader lacks will \
+                     be lost"
+            ),
+        }
+    }
+    let guard = broker_epoch_check(&image, Some(admin.config.broker_id)).pop();
+    if let Some(guard) = guard.filter(|_| !changes.is_empty())
+        && !write(&admin.client, &guard, changes).await.is_ok_and(|it| it.lost.is_empty())
+    {
+        warn!("cannot hand over to the followers that have caught up: acks=1 records may be lost");
+    }
+    pauses
 }
 
 /// To each follower that the controller may elect in place of this broker.
