@@ -19,7 +19,7 @@ use ottla_metadata::watcher::ImageHandle;
 use ottla_protocol::additions::{TRANSFER_TAG, json_field, json_of};
 use ottla_protocol::messages::describe_cluster::DescribeClusterRequest;
 use serde::{Deserialize, Serialize};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tracing::warn;
 
 use self::leader::PausingLeader;
@@ -130,14 +130,18 @@ impl Transfers {
 
     /// For this broker's shutdown, which a successor can delay but not prevent. A partition has a
     /// transfer for each follower that may be elected.
-    pub(crate) async fn pause_for_shutdown(&self, transfers: Vec<Transfer>) -> ShutdownPause {
+    pub(crate) async fn pause_for_shutdown(
+        &self,
+        transfers: Vec<Transfer>,
+        began: Instant,
+    ) -> ShutdownPause {
         let Some((_, own)) = &self.0 else {
             return ShutdownPause {
                 complete: transfers.into_iter().collect(),
                 _pauses: Vec::new(),
             };
         };
-        own.pause_for_shutdown(transfers).await
+        own.pause_for_shutdown(transfers, began).await
     }
 
     /// Answers another broker.

@@ -31,14 +31,14 @@ pub struct PlacementRequest {
 /// The brokers that cannot serve clients as most of the others do, each with a service that it
 /// lacks, such as a listener. If that is true of all, none is preferable, and none is returned.
 ///
-/// `stopped` brokers count as lacking everything, so that no stop tips the balance against others.
+/// `unknown` further brokers count as lacking everything, so they never make a majority.
 pub fn lacked_services(
     services: &BTreeMap<BrokerId, BTreeSet<String>>,
-    stopped: usize,
+    unknown: usize,
 ) -> BTreeMap<BrokerId, String> {
     let mut counts: BTreeMap<&String, usize> = BTreeMap::new();
     services.values().flatten().for_each(|service| *counts.entry(service).or_default() += 1);
-    counts.retain(|_, count| 2 * *count > services.len() + stopped);
+    counts.retain(|_, count| 2 * *count > services.len() + unknown);
     let lacked = |(id, own): (&BrokerId, &BTreeSet<String>)| {
         Some((*id, (*counts.keys().find(|service| !own.contains(**service))?).clone()))
     };
@@ -171,15 +171,15 @@ mod tests {
 
     #[test]
     fn a_broker_lacks_only_what_most_brokers_have() {
-        let lacked = |all: &[&str], stopped| {
+        let lacked = |all: &[&str], unknown| {
             let services = all.iter().map(|own| own.chars().map(String::from).collect());
-            let lacked = lacked_services(&(1..).map(BrokerId).zip(services).collect(), stopped);
+            let lacked = lacked_services(&(1..).map(BrokerId).zip(services).collect(), unknown);
             Vec::from_iter(lacked.iter().map(|(id, service)| format!("{id}{service}"))).join(" ")
         };
         assert_eq!(lacked(&["ab", "ab", "ab"], 0), "");
         assert_eq!(lacked(&["ab", "ab", "a"], 0), "3b");
         assert_eq!(lacked(&["ab", "ab", "a", "a"], 0), "", "a listener that is being introduced");
-        assert_eq!(lacked(&["ab", "ab", "a"], 2), "", "also while others restart");
+        assert_eq!(lacked(&["ab", "ab", "a"], 2), "");
         assert_eq!(lacked(&["ab", "bc", "ac"], 0), "", "none is preferable");
     }
 

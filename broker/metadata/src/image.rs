@@ -59,6 +59,8 @@ pub struct MetadataImage {
     pub brokers: BTreeMap<BrokerId, Arc<BrokerImage>>,
     /// The brokers that lack a listener or the bucket, unlike most others, and what they lack.
     pub lacked_services: BTreeMap<BrokerId, String>,
+    /// Of the brokers that this image or an earlier one has shown, as last registered.
+    pub last_services: Arc<BTreeMap<BrokerId, BTreeSet<String>>>,
     pub topics: OrdMap<Arc<str>, Arc<TopicImage>>,
     /// An index of `topics` by ID.
     pub topic_names: OrdMap<TopicId, Arc<str>>,

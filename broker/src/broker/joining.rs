@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_common::clock::wall_time_ms;
-use ottla_common::cluster_tree::{BrokerRegistration, Endpoint, RegisteredLogDirs};
+use ottla_common::cluster_tree::{BrokerRegistration, Endpoint, RESTORED_PATH, RegisteredLogDirs};
 use ottla_common::coordination::client::Client;
 use ottla_common::protected_mode::ProtectedMode;
 use ottla_common::shutdown::Shutdown;
@@ -44,6 +44,9 @@ use crate::replication::background::scrub::Scrubber;
 /// How long a start waits for the comparison of logs, which normally takes a few round trips.
 const COMPARISON_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// How long it waits for its image to show the mark of a restore.
+const MARK_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// Leaves the ISRs of logs that lost records, corrects what the tree has lost, then starts to
 /// record the generations of the log directories. This precedes the registration: otherwise this
 /// broker could be elected, and the other replicas would truncate to its logs.
@@ -64,6 +67,12 @@ pub(crate) async fn give_up_lost(
     let peers = parts.peers.for_purpose(Purpose::Repairs);
     let leave = async || resignation.leave_lost(kept, &image, &peers, is_acked_from_memory).await;
     let at_start = coordinator.until_answered(leave).await?;
+    // The audit's first round depends on the mark that this start may just have made.
+    if let Some(mark) =
+        coordinator.until_answered(async || client.exists(RESTORED_PATH).await).await?
+    {
+        parts.image.reached(mark.czxid, MARK_TIMEOUT).await;
+    }
     let inputs = AuditInputs {
         client: client.clone(),
         broker_id,

@@ -31,6 +31,9 @@ const SILENCE_MAX: Duration = ANSWER_TIMEOUT.saturating_add(Duration::from_secs(
 /// partitions in which none has caught up, and then with all partitions paused.
 const SHUTDOWN_DEADLINES_MS: [u64; 3] = [1_000, 1_000 + BACKLOG_MS, 2_000 + BACKLOG_MS];
 
+/// What is left for a partition that this broker has come to lead late in its shutdown.
+const LATE_WAIT: Duration = Duration::from_millis(500);
+
 /// The time between two looks at the successors, unless a look takes longer.
 const POLL_PAUSE: Duration = Duration::from_millis(1);
 
@@ -85,10 +88,13 @@ impl PausingLeader {
         TransferReply { pause_id, lagging: lagging.map(|pending| pending.transfer).collect() }
     }
 
-    pub(super) async fn pause_for_shutdown(&self, transfers: Vec<Transfer>) -> ShutdownPause {
-        let began = Instant::now();
-        let [for_all, for_any, last] =
-            SHUTDOWN_DEADLINES_MS.map(|millis| began + Duration::from_millis(millis));
+    pub(super) async fn pause_for_shutdown(
+        &self,
+        transfers: Vec<Transfer>,
+        began: Instant,
+    ) -> ShutdownPause {
+        let [for_all, for_any, last] = SHUTDOWN_DEADLINES_MS
+            .map(|millis| (began + Duration::from_millis(millis)).max(Instant::now() + LATE_WAIT));
         let CaughtUp { mut ready, lagging } = catch_up(self.pending(transfers), for_all).await;
         let image = self.image.load();
         let staying = ready.iter().filter(|pending| image.is_electable(pending.transfer.to));

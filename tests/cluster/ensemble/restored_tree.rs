@@ -238,7 +238,7 @@ async fn restore_after_moves(are_moves_in_backup: bool) {
         brokers.stop_broker(id).await.unwrap();
     }
     restore_as_new(&mut brokers, copy.path()).await;
-    for id in [1, 2] {
+    for id in [2, 1] {
         brokers.start_broker(id).await.unwrap();
     }
     let is_settled = |image: &MetadataImage| {

@@ -3,7 +3,8 @@
 //! A *service* is something on which clients depend, and which a broker's own configuration
 //! decides: a listener, or the bucket.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use ottla_common::placement::lacked_services;
 use ottla_common::quantities::{count_of, some_of};
@@ -23,16 +24,21 @@ impl MetadataImage {
         listeners.chain(has_bucket.then(|| "the bucket".to_owned())).collect()
     }
 
+    /// Stopped brokers with replicas count too, so that a restart changes nothing.
     pub(super) fn compare_services(&mut self) {
         let services = self.brokers.iter().map(|(id, broker)| (*id, self.services_of(broker)));
-        let services = services.collect();
-        self.lacked_services = lacked_services(&services, 0);
-        if !self.lacked_services.is_empty() {
-            let partitions = self.topics.values().flat_map(|topic| &topic.partitions);
-            let replicas = partitions.flat_map(|partition| &partition.replicas);
-            let stopped = BTreeSet::from_iter(replicas.filter(|id| !self.brokers.contains_key(id)));
-            self.lacked_services = lacked_services(&services, stopped.len());
+        let mut services: BTreeMap<_, _> = services.collect();
+        Arc::make_mut(&mut self.last_services).extend(services.clone());
+        if BTreeSet::from_iter(services.values()).len() <= 1 {
+            return self.lacked_services.clear();
         }
+        let partitions = self.topics.values().flat_map(|topic| &topic.partitions);
+        let replicas = BTreeSet::from_iter(partitions.flat_map(|partition| &partition.replicas));
+        let known = self.last_services.iter().filter(|(id, _)| replicas.contains(id));
+        services.extend(known.map(|(id, last)| (*id, last.clone())));
+        let unknown = replicas.iter().filter(|id| !services.contains_key(id)).count();
+        self.lacked_services = lacked_services(&services, unknown);
+        self.lacked_services.retain(|id, _| self.brokers.contains_key(id));
     }
 
     pub fn lacks_service(&self, id: BrokerId) -> bool {

@@ -3,9 +3,11 @@
 //! the leader hands over to one of those by itadmin.
 
 use std::collections::{BTreeMap, HashSet};
+use std::time::Duration;
 
-use ottla_common::types::BrokerId;
+use ottla_common::types::{BrokerId, Zxid};
 use ottla_metadata::image::{MetadataImage, TopicImage};
+use tokio::time::Instant;
 use tracing::warn;
 
 use crate::admin::ClusterAdmin;
@@ -18,41 +20,56 @@ use crate::transfers::{ShutdownPause, Transfer};
 /// A second round is for the leaderships that another stopping broker has passed on meanwhile.
 const ROUNDS_MAX: usize = 2;
 
+/// A hand-over can lose a race with a change of the ISR.
+const WRITES_MAX: usize = 3;
+
+const IMAGE_TIMEOUT: Duration = Duration::from_millis(200);
+
 pub(super) async fn prepare(admin: &ClusterAdmin) -> Vec<ShutdownPause> {
-    let (mut pauses, mut seen) = (Vec::new(), HashSet::new());
+    let (mut pauses, mut seen, began) = (Vec::new(), HashSet::new(), Instant::now());
+    let own = admin.config.broker_id;
     for _ in 0..ROUNDS_MAX {
-        let mut new = possible_transfers(&admin.image.load(), admin.config.broker_id);
+        let mut new = possible_transfers(&admin.image.load(), own);
         new.retain(|transfer| seen.insert(transfer.clone()));
-        pauses.push(admin.transfers.pause_for_shutdown(new).await);
+        pauses.push(admin.transfers.pause_for_shutdown(new, began).await);
     }
-    let image = admin.image.load();
-    let mut followers: BTreeMap<_, (Vec<BrokerId>, bool)> = BTreeMap::new();
-    for transfer in possible_transfers(&image, admin.config.broker_id) {
-        let is_complete = pauses.iter().any(|pause| pause.complete.contains(&transfer));
-        let (complete, has_laggard) =
-            followers.entry((transfer.topic, transfer.partition)).or_default();
-        complete.extend(is_complete.then_some(transfer.to));
-        *has_laggard |= !is_complete;
+    for _ in 0..WRITES_MAX {
+        let image = admin.image.load();
+        let changes = at_risk(&image, own, &pauses)
+            .into_iter()
+            .filter_map(|(name, complete)| pass(&image, image.topic(&name.0)?, name.1, &complete));
+        let changes: Vec<_> = changes.collect();
+        let guard = broker_epoch_check(&image, Some(own)).pop();
+        let Some(guard) = guard.filter(|_| !changes.is_empty()) else { break };
+        let Ok(written) = write(&admin.client, &guard, changes).await else { break };
+        admin.image.reached(written.zxid.max(Zxid(image.zxid.0 + 1)), IMAGE_TIMEOUT).await;
     }
-    let mut changes = Vec::new();
-    for ((topic, partition), (complete, _)) in followers.iter().filter(|(_, it)| it.1) {
-        match image.topic(topic).and_then(|topic| pass(&image, topic, *partition, complete)) {
-            Some(change) => changes.push(change),
-            None => warn!(
-                topic,
-                partition,
-                "no follower has caught up: the acks=1 records that the next leader lacks will \
-                     be lost"
-            ),
-        }
-    }
-    let guard = broker_epoch_check(&image, Some(admin.config.broker_id)).pop();
-    if let Some(guard) = guard.filter(|_| !changes.is_empty())
-        && !write(&admin.client, &guard, changes).await.is_ok_and(|it| it.lost.is_empty())
-    {
-        warn!("cannot hand over to the followers that have caught up: acks=1 records may be lost");
+    for (topic, partition) in at_risk(&admin.image.load(), own, &pauses).into_keys() {
+        warn!(
+            topic,
+            partition,
+            "cannot hand over to a follower that has caught up: the acks=1 records that the next \
+             leader lacks will be lost"
+        );
     }
     pauses
+}
+
+/// The partitions with a follower that lags, each with those that have caught up.
+fn at_risk(
+    image: &MetadataImage,
+    own: BrokerId,
+    pauses: &[ShutdownPause],
+) -> BTreeMap<(String, i32), Vec<BrokerId>> {
+    let (complete, lagging): (Vec<_>, Vec<_>) = possible_transfers(image, own)
+        .into_iter()
+        .partition(|transfer| pauses.iter().any(|pause| pause.complete.contains(transfer)));
+    let mut found: BTreeMap<_, _> =
+        lagging.into_iter().map(|it| ((it.topic, it.partition), Vec::new())).collect();
+    for Transfer { topic, partition, to, .. } in complete {
+        found.entry((topic, partition)).and_modify(|followers| followers.push(to));
+    }
+    found
 }
 
 /// To each follower that the controller may elect in place of this broker.

@@ -141,14 +141,14 @@ impl LogAudit {
                 return true;
             };
             // The backup may be from during the move.
-            let is_arriving = is_restored
-                && state.adding.contains(broker_id)
+            let is_arriving = state.adding.contains(broker_id)
                 && !state.isr.contains(broker_id)
                 && !state.elr.contains(broker_id);
             if state.replicas.contains(broker_id) && !is_arriving {
                 return false;
             }
-            if is_arriving && state.leader.is_some_and(|id| image.brokers.contains_key(&id)) {
+            let is_led = state.leader.is_some_and(|id| image.brokers.contains_key(&id));
+            if is_arriving && (is_led || !is_restored) {
                 return true;
             }
             let Some(leader_epoch) = found.leader_epoch else { return false };
@@ -207,8 +207,9 @@ impl LogAudit {
         }
         if let Some(used) = used {
             let used = used.max(replica.leader_epoch());
+            let leader_epoch = at_start.and_then(|found| found.leader_epoch);
             let found = LogAtStart::without_log(topic.id, LogHistory::AheadOfTree);
-            self.unconfirmed.insert(name.clone(), found);
+            self.unconfirmed.insert(name.clone(), LogAtStart { leader_epoch, ..found });
             return Some(Correction::raise(name, topic.czxid, used));
         }
         let registered_at = *self.inputs.broker_epoch.borrow();

@@ -166,14 +166,11 @@ impl Replica {
         self.log.local().truncate_to(self.log.log_end_offset())
     }
 
-    /// For a start with a restored tree. A move that it shows may have ended long ago, and this log
-    /// may be the only one.
-    pub(crate) fn keep_copy(&self) {
-        self.is_current_copy.store(true, Ordering::Relaxed);
-    }
-
     /// Empties a compacted log that may be left from an earlier assignment to this broker. The
     /// other replicas kept no tombstones for it meanwhile, and nothing says for how long.
+    ///
+    /// Not before the broker has registered: until the start has compared the tree with the logs,
+    /// the move may be one from a backup that ended long ago, and this log the only one.
     pub(super) fn drop_outdated_copy(&self, state: &PartitionImage) -> Result<(), StorageError> {
         if self.is_current_copy.load(Ordering::Relaxed) {
             return Ok(());

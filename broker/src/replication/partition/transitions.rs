@@ -59,6 +59,9 @@ impl Partition {
         if replica.waits_for_backup(state, begins) {
             next = NextRole::Follow { leader: None };
         }
+        if broker_epoch.is_some() && matches!(next, NextRole::Follow { .. }) {
+            replica.drop_outdated_copy(state)?;
+        }
         match (next, &mut *role) {
             (NextRole::Follow { leader }, _) => self.follow(role, state, leader)?,
             (NextRole::Lead { since_epoch, broker_epoch }, _) => {
@@ -84,7 +87,6 @@ impl Partition {
     ) -> Result<(), StorageError> {
         let intake = role.intake();
         let was_leader = role.as_leader().is_some();
-        self.replica.drop_outdated_copy(state)?;
         if intake == Intake::Copies && state.leader_epoch > role.leader_epoch() {
             self.replica.forget_unused_epoch()?;
         }

@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ottla_common::clock::wall_time_ms;
-use ottla_common::cluster_tree::RESTORED_PATH;
 use ottla_common::types::{BrokerEpoch, TopicPartition, Zxid};
 use ottla_metadata::config::topic::TopicConfig;
 use ottla_metadata::image::{Delta, MetadataImage, Overrides, PartitionImage, TopicImage};
@@ -268,8 +267,9 @@ impl ImageApplier {
                 let moved_to = image.planned_move(topic, number).map(|moved| moved.to);
                 let throttles = partition.replica().throttles();
                 throttles.configure(&current.overrides, number, self.replicas.broker_id, moved_to);
-                if broker_epoch.is_none() && image.flaws.concern(RESTORED_PATH) {
-                    partition.replica().keep_copy();
+                if broker_epoch.is_none() && placed.adding.contains(&self.replicas.broker_id) {
+                    // Only a registered broker empties a leftover.
+                    self.deferred.insert(topic.name.clone());
                 }
                 all_applied &= self.apply_state(partition, placed, broker_epoch, intake);
                 partition.abort_once_leading(

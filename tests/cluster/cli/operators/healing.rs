@@ -83,5 +83,7 @@ async fn a_broker_that_lacks_a_listener_is_named_and_gets_no_replicas() {
         image.topic("new").is_some_and(|topic| topic.partitions.iter().all(lacks))
     };
     super::until(&site.brokers, is_placed).await;
+    site.stop(3).await;
+    assert!(site.brokers.broker(2).parts().image.load().lacks_service(BrokerId(1)));
     site.brokers.stop().await;
 }
