@@ -54,7 +54,9 @@ impl Placement<'_> {
 
     fn is_above_limit(&self, id: BrokerId, disk: usize, freed: i64) -> bool {
         let total_bytes = self.cluster.brokers[index(id)].volumes[disk].total_bytes;
-        self.used[index(id)][disk] - freed > total_bytes / 100 * self.limit_percent + 100
+        // The model lets other files overfill a disk.
+        self.used[index(id)][disk].min(total_bytes) - freed
+            > total_bytes / 100 * self.limit_percent + 100
     }
 
     /// A move that would give a partition a copy or a rack, or relieve a disk.
