@@ -432,6 +432,7 @@ def main():
     if not all(map(shutil.which, ["prometheus", "promtool", "strace"])):
         power_cut.skip("prometheus, promtool or strace is not on the PATH")
     subprocess.run(["promtool", "check", "rules", os.path.join(MONITORING, "alerts.yml")], check=True)
+    subprocess.run(["promtool", "test", "rules", os.path.join(HERE, "alert-cases.yml")], check=True)
     with contextlib.ExitStack() as stack:
         base = stack.enter_context(tempfile.TemporaryDirectory(prefix="alerts-"))
         cluster = start_cluster(os.path.abspath(sys.argv[1]), base, stack)

@@ -77,7 +77,7 @@ pub struct Disk {
     pub bytes_per_inode: i64,
     /// The size of the replicas on it, without the segments that the bucket has.
     pub log_bytes: i64,
-    /// The part of them that `retention.min.ms` lets go early. That is no room, since it would cost
+    /// The part of them that is older than `retention.min.ms`. That is no room, since it would cost
     /// history, but a disk that stays above the limit with them needs no attention.
     pub expendable_bytes: i64,
     /// Whether it has a topic with `retention.min.ms`.

@@ -46,7 +46,7 @@ pub const BUCKET_TAG: u32 = 10_470;
 /// For brokers, as a `u64`. In each directory: the bytes that go without a loss when the disk needs
 /// room. In a partition: its part of them.
 pub const RECLAIMABLE_BYTES_TAG: u32 = 10_000;
-/// In each directory, likewise: the bytes of the segments that `retention.min.ms` lets go early.
+/// In each directory, likewise: the bytes of the segments older than `retention.min.ms`.
 pub const EXPENDABLE_BYTES_TAG: u32 = 10_001;
 /// Empty, in a directory that has a topic with `retention.min.ms`.
 pub const FLOOR_TAG: u32 = 10_002;

@@ -10,7 +10,7 @@ config_keys! {
     String "acks.all.durability" = "disk", OneOf(&["disk", "page-cache"]), ClusterWide, Works:
         "When acks=all is answered: disk, on every in-sync replica, or page-cache, as Kafka does.";
     String "cluster.healing" = "plan", OneOfIgnoreCase(&["on", "plan", "off"]), ClusterWide, Works:
-        "Replace dead brokers, fill new ones and relieve full disks; with plan, only report it.";
+        "Replace dead brokers, fill new ones, relieve disks and use all racks; plan only reports.";
     Long "cluster.healing.fill.delay.ms" = "600000", AtLeast(1), ClusterWide, Works:
         "Healing fills a broker that has had under half of its share of replicas for this long.";
     Long "cluster.healing.replace.delay.ms" = "1800000", AtLeast(1), ClusterWide, Works:

@@ -108,7 +108,7 @@ fn a_follower_in_sync_has_a_backlog_only_of_acknowledged_records() {
     fetch(&mut leadership, 2, 500, 500, 0);
     fetch(&mut leadership, 3, 100, 500, 0);
     assert_eq!(leadership.backlogs(400, 4000), [(BrokerId(3), 4000)]);
-    assert_eq!(leadership.backlogs(100, 4000), [], "nobody was told that the rest is stored");
+    assert_eq!(leadership.backlogs(100, 4000), [], "the rest is not acknowledged");
     assert_eq!([2, 3].map(|id| leadership.is_copied_by(BrokerId(id), 400)), [true, false]);
 }
 
