@@ -1,6 +1,6 @@
 //! Makes sure that whichever follower succeeds a stopping leader has all acknowledged records. The
 //! controller does not know how far the followers are, so where only some of them have caught up,
-//! the leader hands over to one of those by itadmin.
+//! the leader hands over to one of those by itself.
 
 use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
