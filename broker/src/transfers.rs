@@ -128,6 +128,14 @@ impl Transfers {
         paused
     }
 
+    /// Begins this broker's shutdown: no replica joins its leaders' ISRs any more, and the image
+    /// shows those that were joining. A later one could be elected without a pause.
+    pub(crate) async fn freeze_successors(&self) {
+        if let Some((_, own)) = &self.0 {
+            own.freeze_successors().await;
+        }
+    }
+
     /// For this broker's shutdown, which a successor can delay but not prevent. A partition has a
     /// transfer for each follower that may be elected.
     pub(crate) async fn pause_for_shutdown(

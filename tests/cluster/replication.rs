@@ -5,6 +5,7 @@ mod bad_disks;
 mod catching_up;
 mod good_copies;
 mod handovers;
+mod leftovers;
 pub(crate) mod lost_coordinators;
 mod panics;
 mod pipeline;

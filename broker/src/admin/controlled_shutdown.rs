@@ -36,6 +36,7 @@ impl ClusterAdmin {
     /// the registrar announce it too, if it registers again.
     pub(crate) async fn controlled_shutdown(&self, timeout: Duration, is_leaving: &AtomicBool) {
         let broker_id = self.config.broker_id;
+        self.transfers.freeze_successors().await;
         let image = self.image.load();
         let has_work = can_move_anything(&image, &self.config);
         let Some(registered) = image.brokers.get(&broker_id).filter(|_| has_work) else {

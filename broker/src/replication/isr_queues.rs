@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use ottla_common::types::TopicPartition;
 use parking_lot::Mutex;
@@ -15,9 +16,19 @@ use super::partition::Partition;
 pub(crate) struct Candidates {
     partitions: Mutex<BTreeMap<TopicPartition, Arc<Partition>>>,
     pub(super) added: Notify,
+    is_closed: AtomicBool,
 }
 
 impl Candidates {
+    /// Lets no further replica join an ISR of this broker's leaders.
+    pub(crate) fn close(&self) {
+        self.is_closed.store(true, Ordering::SeqCst);
+    }
+
+    pub(crate) fn is_closed(&self) -> bool {
+        self.is_closed.load(Ordering::SeqCst)
+    }
+
     pub(crate) fn add(&self, partition: &Arc<Partition>) {
         let name = partition.topic_partition().clone();
         self.partitions.lock().insert(name, Arc::clone(partition));

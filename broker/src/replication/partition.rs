@@ -25,7 +25,7 @@ pub(crate) mod following;
 mod handover;
 pub(crate) mod leading;
 pub(crate) mod mirroring;
-pub(crate) mod pause;
+pub mod pause;
 mod preparation;
 mod reader;
 mod reading;

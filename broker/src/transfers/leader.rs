@@ -14,10 +14,10 @@ use tokio::time::{Instant, sleep};
 
 use super::{ANSWER_TIMEOUT, BACKLOG_MS, ShutdownPause, Transfer, TransferReply, TransferRequest};
 use crate::replication::partition::Partition;
-use crate::replication::partition::pause::{CatchUp, WritePause};
+use crate::replication::partition::pause::{CatchUp, WritePause, future_isr};
 use crate::replication::replica_manager::ReplicaManager;
 
-/// How long a request to pause waits for the image from which it follows.
+/// How long a pause waits for an image that shows its successors.
 const IMAGE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long a successor may take, before the pause and again during it.
@@ -86,6 +86,25 @@ impl PausingLeader {
         });
         let lagging = first.lagging.into_iter().chain(second.lagging);
         TransferReply { pause_id, lagging: lagging.map(|pending| pending.transfer).collect() }
+    }
+
+    pub(super) async fn freeze_successors(&self) {
+        self.replicas.candidates().close();
+        let deadline = Instant::now() + IMAGE_TIMEOUT;
+        let mut waiting = self.replicas.all();
+        loop {
+            let image = self.image.load();
+            waiting.retain(|partition| {
+                let topic = image.topic_by_id(partition.topic_id());
+                let state =
+                    topic.and_then(|it| it.partition(partition.topic_partition().partition));
+                state.is_some_and(|it| future_isr(partition).iter().any(|id| !it.isr.contains(id)))
+            });
+            if waiting.is_empty() || Instant::now() >= deadline {
+                return;
+            }
+            sleep(POLL_PAUSE).await;
+        }
     }
 
     pub(super) async fn pause_for_shutdown(

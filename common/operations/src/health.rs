@@ -255,7 +255,7 @@ impl HealthReport {
         let views = join_all(known.brokers.keys().map(ask)).await;
         let report = Self::new(&views, &[], expected);
         let is_behind = |problem: &_| matches!(problem, HealthProblem::UnderReplicated { .. });
-        if report.problems.is_empty() || !report.problems.iter().all(is_behind) {
+        if !report.problems.iter().any(is_behind) {
             return report;
         }
         match timeout(ANSWER_TIMEOUT, admin.list_partition_reassignments()).await {

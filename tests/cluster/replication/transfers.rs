@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use ottla_broker::replication::partition::pause::WritePause;
 use ottla_client::admin::{Admin, ElectionType, NewTopic};
 use ottla_client::consumer::{Consumer, ConsumerOptions, Position};
 use ottla_client::producer::{Acks, Producer, ProducerOptions, ProducerRecord};
@@ -228,5 +229,41 @@ async fn a_successor_that_hangs_is_reported_is_not_elected_and_blocks_no_shutdow
     site.brokers.stop_broker(1).await.unwrap();
     drop(hang);
     site.until_the_follower_leads().await;
+    site.brokers.stop().await;
+}
+
+// Each disk that hangs holds a worker.
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[cfg_attr(not(full), ignore = "long: needs OTTLA_FULL=1")]
+async fn a_replica_that_catches_up_during_a_shutdown_is_not_elected_without_a_pause() {
+    let mut site = Site::start().await;
+    let (third_disk, producer) = (Arc::<SlowDisk>::default(), site.producer().await);
+    site.brokers.start_broker_on(3, FileSystem::with_hook(third_disk.clone())).await.unwrap();
+    let image = site.brokers.broker(3).parts().image.clone();
+    let assignments = [(0, vec![BrokerId(1)])].into();
+    site.admin
+        .create_topic(&NewTopic { assignments, ..NewTopic::new("late", -1, -1) })
+        .await
+        .unwrap();
+    let record = ProducerRecord { topic: "late", value: Some(b"v"), ..Default::default() };
+    producer.send(record).await.unwrap().await.unwrap();
+    let (successor, newcomer) = (Hang::begin(&site.disk), Hang::begin(&third_disk));
+    let wanted = [(TopicPartition::new("late", 0), Some(vec![BrokerId(1), BrokerId(3)]))].into();
+    site.admin.alter_partition_reassignments(&wanted).await.unwrap().remove(0).1.unwrap();
+    write(&producer, 0).await;
+
+    // The other partition's successor keeps the shutdown waiting.
+    let paused = site.brokers.broker(1).parts().replicas.partition(TOPIC, 0).unwrap();
+    let catching_up = async move {
+        let is_paused = async || WritePause::is_on(&paused);
+        Polling::every_ms(10, TIMEOUT).until_true("the writes pause", is_paused).await;
+        drop(newcomer);
+    };
+    let (stopped, ()) = tokio::join!(site.brokers.stop_broker(1), catching_up);
+    stopped.unwrap();
+    drop(successor);
+    let image =
+        image.wait_until(TIMEOUT, |it| !it.brokers.contains_key(&BrokerId(1))).await.unwrap();
+    assert!(!image.topics["late"].partitions[0].isr.contains(&BrokerId(3)));
     site.brokers.stop().await;
 }

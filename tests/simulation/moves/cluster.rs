@@ -215,11 +215,12 @@ impl Cluster {
         cluster
     }
 
-    /// How far a move may fill a disk, as far as the running brokers know of floors.
-    pub(crate) fn limit_percent(&self) -> i64 {
-        if self.has_floor() { 80 } else { self.disk_max_percent }
+    /// How far a move may fill a disk.
+    pub(crate) fn limit_percent(&self, has_floor: bool) -> i64 {
+        if has_floor { 80 } else { self.disk_max_percent }
     }
 
+    /// As far as the running brokers know.
     pub(crate) fn has_floor(&self) -> bool {
         let with_floor = self.partitions.values().filter(|held| held.has_floor);
         with_floor.flat_map(|held| &held.logs).any(|log| self.brokers[index(log.broker)].is_up)

@@ -265,8 +265,9 @@ impl<'a> Run<'a> {
             partition.state.leader = Some(partition.state.replicas[0]);
         }
         let mut final_bytes = self.cluster.log_bytes(|partition, _| partition.lasting_bytes());
+        let has_floor = self.cluster.has_floor();
         for moved in round.started() {
-            let started = self.start(moved, &mut final_bytes[index(moved.to)]);
+            let started = self.start(moved, &mut final_bytes[index(moved.to)], has_floor);
             started.with_context(|| format!("{moved:?}"))?;
         }
         for plan in round.plans.plans.iter().filter(|plan| plan.state == PlanState::Done) {
@@ -278,7 +279,12 @@ impl<'a> Run<'a> {
     }
 
     /// `final_bytes` has what the logs on the new broker's disks will take.
-    fn start(&mut self, moved: &ReplicaMove, final_bytes: &mut [i64]) -> anyhow::Result<()> {
+    fn start(
+        &mut self,
+        moved: &ReplicaMove,
+        final_bytes: &mut [i64],
+        has_floor: bool,
+    ) -> anyhow::Result<()> {
         self.totals.started += 1;
         ensure!(
             self.started.entry(moved.to).or_default().insert(moved.partition),
@@ -296,7 +302,7 @@ impl<'a> Run<'a> {
         let is_expected =
             with.len() > without.len() || self.cluster.lacked_services().contains_key(&moved.to);
         ensure!(broker.has_listener || !is_expected, "the broker lacks the listener");
-        let (limit_percent, has_floor) = (self.cluster.limit_percent(), self.cluster.has_floor());
+        let limit_percent = self.cluster.limit_percent(has_floor);
         let partition =
             self.cluster.partitions.get_mut(&moved.partition).context("no partition")?;
         let disk: usize = moved.log_dir.parse()?;

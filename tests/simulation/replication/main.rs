@@ -329,6 +329,11 @@ mod tests {
     }
 
     #[test]
+    fn a_leader_that_is_cut_off_may_stay_if_every_replica_has_lost_records() {
+        assert_eq!(ReplicationWorld::new(330_949_581, None).run(), Ok(()));
+    }
+
+    #[test]
     fn random_mirrors_violate_no_invariant() {
         run_random_seeds::<MirrorWorld>();
     }

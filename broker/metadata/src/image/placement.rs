@@ -24,7 +24,8 @@ impl MetadataImage {
         listeners.chain(has_bucket.then(|| "the bucket".to_owned())).collect()
     }
 
-    /// Stopped brokers with replicas count too, so that a restart changes nothing.
+    /// Stopped brokers with replicas count too, so that their restart changes nothing. One that
+    /// this process has never seen counts as lacking everything.
     pub(super) fn compare_services(&mut self) {
         let services = self.brokers.iter().map(|(id, broker)| (*id, self.services_of(broker)));
         let mut services: BTreeMap<_, _> = services.collect();

@@ -48,8 +48,8 @@ pub(super) async fn prepare(admin: &ClusterAdmin) -> Vec<ShutdownPause> {
         warn!(
             topic,
             partition,
-            "cannot hand over to a follower that has caught up: the acks=1 records that the next \
-             leader lacks will be lost"
+            "the next leader may be a follower that has not caught up: the acks=1 records that it \
+             lacks will be lost"
         );
     }
     pauses

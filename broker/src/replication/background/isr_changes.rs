@@ -162,6 +162,7 @@ impl IsrKeeper {
             let is_welcome = |id: BrokerId, broker_epoch: BrokerEpoch| {
                 let broker = image.brokers.get(&id).filter(|broker| !broker.shutting_down);
                 broker.is_some_and(|broker| broker.broker_epoch == broker_epoch)
+                    && !self.replicas.candidates().is_closed()
                     && image.may_join(id, self.broker_id, partition.topic_id(), number, is_needed)
             };
             let round =

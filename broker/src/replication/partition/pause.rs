@@ -22,7 +22,7 @@ use crate::replication::waiting::FetchWaiter;
 const HOLD_MAX: Duration = Duration::from_secs(20);
 
 /// The writes resume when this is dropped.
-pub(crate) struct WritePause(Arc<Partition>);
+pub struct WritePause(Arc<Partition>);
 
 impl WritePause {
     pub(crate) fn begin(partition: &Arc<Partition>) -> Self {
@@ -30,7 +30,7 @@ impl WritePause {
         Self(partition.clone())
     }
 
-    pub(crate) fn is_on(partition: &Partition) -> bool {
+    pub fn is_on(partition: &Partition) -> bool {
         partition.replica.pauses.load(Ordering::SeqCst) > 0
     }
 
@@ -75,6 +75,11 @@ impl CatchUp {
         let end_offset = *self.end_offset.get_or_insert_with(|| leading.acknowledged_end());
         leading.leadership().is_copied_by(self.follower, end_offset)
     }
+}
+
+/// The ISR, with the replicas that are joining it. Empty if this broker does not lead.
+pub(crate) fn future_isr(partition: &Partition) -> Vec<BrokerId> {
+    partition.try_leading().map(|it| it.leadership().counted().collect()).unwrap_or_default()
 }
 
 /// The in-sync followers that lack acknowledged records, with their lag in milliseconds.

@@ -166,25 +166,28 @@ impl Replica {
         self.log.local().truncate_to(self.log.log_end_offset())
     }
 
-    /// Empties a compacted log that may be left from an earlier assignment to this broker. The
-    /// other replicas kept no tombstones for it meanwhile, and nothing says for how long.
-    ///
-    /// Not before the broker has registered: until the start has compared the tree with the logs,
-    /// the move may be one from a backup that ended long ago, and this log the only one.
-    pub(super) fn drop_outdated_copy(&self, state: &PartitionImage) -> Result<(), StorageError> {
-        if self.is_current_copy.load(Ordering::Relaxed) {
-            return Ok(());
-        }
+    /// Whether this is a compacted log that may be left from an earlier assignment to this broker.
+    /// The other replicas kept no tombstones for it meanwhile, and nothing says for how long.
+    pub(crate) fn may_be_outdated_copy(&self, state: &PartitionImage) -> bool {
         let (id, log) = (self.shared.broker_id, self.log.local());
         let is_new =
             state.adding.contains(&id) && !state.isr.contains(&id) && !state.elr.contains(&id);
+        // Flawed metadata turns both policies off.
+        let may_be_compacted = log.config().cleanup_compact || !log.config().cleanup_delete;
+        is_new
+            && may_be_compacted
+            && log.size_bytes() > 0
+            && !self.is_current_copy.load(Ordering::Relaxed)
+    }
+
+    /// Empties such a log before it follows a leader.
+    pub(super) fn drop_outdated_copy(&self, state: &PartitionImage) -> Result<(), StorageError> {
+        let (id, log) = (self.shared.broker_id, self.log.local());
         // Until there is a leader, this log may turn out to be the most complete one.
         if state.adding.contains(&id) && state.leader.is_none_or(|leader| leader == id) {
             return Ok(());
         }
-        // Flawed metadata turns both policies off.
-        let may_be_compacted = log.config().cleanup_compact || !log.config().cleanup_delete;
-        if is_new && may_be_compacted && log.size_bytes() > 0 {
+        if self.may_be_outdated_copy(state) {
             info!(
                 partition = %self.log.topic_partition(),
                 "this broker's earlier copy may hold deleted keys: copying the partition from its \

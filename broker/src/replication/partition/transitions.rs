@@ -59,7 +59,7 @@ impl Partition {
         if replica.waits_for_backup(state, begins) {
             next = NextRole::Follow { leader: None };
         }
-        if broker_epoch.is_some() && matches!(next, NextRole::Follow { .. }) {
+        if matches!(next, NextRole::Follow { .. }) {
             replica.drop_outdated_copy(state)?;
         }
         match (next, &mut *role) {

@@ -62,6 +62,15 @@ impl AppliedState {
             && self.intake == now.intake
             && self.topic.partitions.get(index) == now.topic.partitions.get(index)
     }
+
+    /// Whether a new replica may give up its log for the leader's. In a tree from a backup, the
+    /// move may have ended long ago, and the leader may have deleted its log. A start finds that
+    /// out before it registers.
+    fn vouches_for_leader(&self, image: &MetadataImage, placed: &PartitionImage) -> bool {
+        self.broker_epoch.is_some()
+            && !self.is_flawed
+            && placed.leader.is_some_and(|id| image.brokers.contains_key(&id))
+    }
 }
 
 /// A topic's effective configs, and what follows from them for its logs.
@@ -267,11 +276,17 @@ impl ImageApplier {
                 let moved_to = image.planned_move(topic, number).map(|moved| moved.to);
                 let throttles = partition.replica().throttles();
                 throttles.configure(&current.overrides, number, self.replicas.broker_id, moved_to);
-                if broker_epoch.is_none() && placed.adding.contains(&self.replicas.broker_id) {
-                    // Only a registered broker empties a leftover.
+                if partition.replica().may_be_outdated_copy(placed)
+                    && !current.vouches_for_leader(image, placed)
+                {
+                    // It is neither emptied, nor does it fetch its way into the ISR.
+                    let leaderless = PartitionImage { leader: None, ..placed.clone() };
+                    self.apply_state(partition, &leaderless, broker_epoch, intake);
                     self.deferred.insert(topic.name.clone());
+                    all_applied = false;
+                } else {
+                    all_applied &= self.apply_state(partition, placed, broker_epoch, intake);
                 }
-                all_applied &= self.apply_state(partition, placed, broker_epoch, intake);
                 partition.abort_once_leading(
                     is_restored && !restored.gets_markers(placed.unclean_epoch),
                 );

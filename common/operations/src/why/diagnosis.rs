@@ -82,7 +82,8 @@ fn problems(evidence: &Evidence) -> Vec<Finding> {
     let mut found: Vec<Finding> = in_cluster.iter().filter_map(|rule| rule(evidence)).collect();
     let of_clients = [clients::refused, clients::throttled].map(|rule| rule(evidence));
     let of_servers =
-        [moves::throttled, replicas::degraded, coordinators::troubled].map(|rule| rule(evidence));
+        [moves::throttled, replicas::degraded, replicas::backlogged, coordinators::troubled]
+            .map(|rule| rule(evidence));
     let (of_clients, mut of_servers) =
         (of_clients.into_iter().flatten(), Vec::from_iter(of_servers.into_iter().flatten()));
     if evidence.subject == Subject::Cluster {

@@ -150,7 +150,7 @@ impl Run<'_> {
             cluster,
             used,
             open: open.map(|(id, _)| id).collect(),
-            limit_percent: cluster.limit_percent(),
+            limit_percent: cluster.limit_percent(cluster.has_floor()),
         }
     }
 }

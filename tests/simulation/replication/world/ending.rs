@@ -22,6 +22,8 @@ impl ReplicationWorld {
             0 => return self.slow_down_all_disks(),
             1 => self.stall_disk(at, self.now + 100 * PAUSE_MAX),
             2 => self.lose_for_good(at),
+            // Replicas that have lost records do not take over from a leader that runs.
+            3 if at == leader && self.have_all_lost_records() => return Ok(()),
             3 => self.isolate(at),
             4 => return self.isolate_all(),
             _ => {
@@ -38,6 +40,10 @@ impl ReplicationWorld {
             return Err(BrokenInvariant { invariant: "a healthy majority makes progress", what });
         }
         self.check_epoch(epoch, "the new leader stays")
+    }
+
+    fn have_all_lost_records(&self) -> bool {
+        self.brokers.iter().all(|broker| !broker.log.missing.is_empty())
     }
 
     fn isolate_all(&mut self) -> Result<(), BrokenInvariant> {

@@ -192,6 +192,29 @@ pub(super) fn degraded(evidence: &Evidence) -> Option<Finding> {
     Some(finding.advise(&next_step, status))
 }
 
+/// A follower counts as in sync long after it has fallen behind.
+pub(super) fn backlogged(evidence: &Evidence) -> Option<Finding> {
+    let histories = evidence.brokers.values().filter_map(|broker| broker.history.as_ref());
+    let backlogs = histories.flat_map(|history| &history.backlogs).filter_map(|backlog| {
+        let is_meant = |it: &&PartitionEvidence| {
+            it.partition == backlog.partition && it.topic == backlog.topic
+        };
+        Some((backlog, evidence.partitions.iter().find(is_meant)?))
+    });
+    let (backlog, partition) =
+        backlogs.max_by_key(|(it, _)| it.lag_ms).filter(|_| evidence.group_name().is_none())?;
+    let sentence = format!(
+        "The replica of {} on broker {} is {} behind, and lacks records that were written with \
+         acks=1. Moves and planned elections that would make it the leader wait for it.",
+        names(&[partition]),
+        backlog.broker,
+        duration(backlog.lag_ms)
+    );
+    let mut finding = Finding::of(Cause::SlowReplica, sentence);
+    add_sync_times(evidence, &[backlog.broker], &mut finding);
+    Some(finding.advise(CHECK_BROKER, command("cluster health", &[])))
+}
+
 /// A replica that has often left the ISR lately, while its broker kept running.
 fn flapping(evidence: &Evidence) -> Option<(i32, &PartitionEvidence)> {
     let recent = || evidence.events.iter().filter(|event| event.ago_ms <= RECURRING_MS);

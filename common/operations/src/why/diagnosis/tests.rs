@@ -2,8 +2,8 @@
 
 use ottla_diagnostics::losses::{HoldCause, HoldWarning};
 use ottla_diagnostics::report::{
-    ClientName, ClusterChange, ClusterEvent, CoordinatorReport, DirReport, GroupChange, GroupEvent,
-    HistoryReport, IncidentReport, Point, ReplicaReport,
+    BacklogReport, ClientName, ClusterChange, ClusterEvent, CoordinatorReport, DirReport,
+    GroupChange, GroupEvent, HistoryReport, IncidentReport, Point, ReplicaReport,
 };
 
 use super::*;
@@ -391,4 +391,17 @@ fn a_coordinator_that_is_down_or_stalled_is_named() {
         assert_eq!(causes(&evidence), [Cause::Coordinator]);
         assert!(diagnose(&evidence).finding.sentence.contains(words));
     }
+}
+
+#[test]
+fn a_follower_with_a_backlog_is_named_for_its_topic_only() {
+    let mut evidence = Evidence { subject: Subject::Topic("orders".into()), ..healthy() };
+    let backlog = |topic: &str| {
+        vec![BacklogReport { topic: topic.into(), partition: 0, broker: 2, lag_ms: 10_000 }]
+    };
+    history(&mut evidence).backlogs = backlog("clicks");
+    assert_eq!(causes(&evidence), []);
+    history(&mut evidence).backlogs = backlog("orders");
+    assert_eq!(causes(&evidence), [Cause::SlowReplica]);
+    assert!(diagnose(&evidence).finding.sentence.contains("orders-0 on broker 2 is 10 s behind"));
 }
