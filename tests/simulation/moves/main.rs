@@ -55,10 +55,11 @@ fn print_times(what: &str, mut times: Vec<Duration>) {
     }
 }
 
+// The single seeds in these tests have failed before.
 #[test]
 fn moves_end_within_their_limits_and_cost_no_copy() -> anyhow::Result<()> {
     let mut totals = Totals::default();
-    for seed in ottla_testing::seeds(60, 2000) {
+    for seed in ottla_testing::seeds(60, 2000).chain([469]) {
         Run::new(seed, Size::Small, &mut totals).play().with_context(|| format!("seed {seed}"))?;
     }
     Ok(())
@@ -67,7 +68,7 @@ fn moves_end_within_their_limits_and_cost_no_copy() -> anyhow::Result<()> {
 #[test]
 fn healing_ends_and_moves_nothing_while_nothing_is_wrong() -> anyhow::Result<()> {
     let mut totals = Totals::default();
-    for seed in ottla_testing::seeds(20, 1000) {
+    for seed in ottla_testing::seeds(20, 1000).chain([32, 760_905_109]) {
         let run = Run::new(seed, Size::Small, &mut totals);
         run.play_healing().with_context(|| format!("seed {seed}"))?;
     }
