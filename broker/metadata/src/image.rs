@@ -56,6 +56,8 @@ pub struct MetadataImage {
     pub controller: Option<BrokerId>,
     /// The epoch of the last elected controller. The node version guards the writes of controllers.
     pub controller_epoch: Guarded<i32>,
+    /// When the tree was marked as restored. Earlier registrations may be from the backup.
+    pub restored_at: Option<Zxid>,
     pub brokers: BTreeMap<BrokerId, Arc<BrokerImage>>,
     /// The brokers that lack a listener or the bucket, unlike most others, and what they lack.
     pub lacked_services: BTreeMap<BrokerId, String>,

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use ottla_client::admin::{Admin, NewTopic};
 use ottla_client::producer::{Producer, ProducerOptions, ProducerRecord};
+use ottla_common::cluster_tree::RESTORED_PATH;
+use ottla_common::coordination::client::{Client, ClientConfig};
 use ottla_common::types::{BrokerId, TopicPartition};
 use ottla_metadata::image::MetadataImage;
 use ottla_storage::disk::files::FileSystem;
@@ -23,6 +25,15 @@ async fn until_in_sync(brokers: &Brokers, count: usize) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
 async fn a_broker_that_starts_during_a_move_copies_a_compacted_log_again() {
+    restart_during_a_move(false).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 3)]
+async fn it_does_so_after_a_restore_once_the_leader_has_registered_again() {
+    restart_during_a_move(true).await;
+}
+
+async fn restart_during_a_move(is_restored: bool) {
     let mut brokers = Brokers::start(2, &[("min.insync.replicas", "1")]).await.unwrap();
     let disk = Arc::<SlowDisk>::default();
     brokers.start_broker_on(3, FileSystem::with_hook(disk.clone())).await.unwrap();
@@ -47,6 +58,14 @@ async fn a_broker_that_starts_during_a_move_copies_a_compacted_log_again() {
     let segment = brokers.folder(2).join("0/users-0/00000000000000000000.log");
     // While it is open, no other file gets its inode.
     let leftover = std::fs::File::open(&segment).unwrap();
+    if is_restored {
+        let config = ClientConfig::new(vec![brokers.coordinator.to_string()], "leftovers test");
+        let client = Client::connect(config).await.unwrap();
+        client.ensure(RESTORED_PATH).await.unwrap();
+        client.close().await;
+        brokers.stop_broker(1).await.unwrap();
+        brokers.start_broker(1).await.unwrap();
+    }
 
     brokers.start_broker(2).await.unwrap();
     until_in_sync(&brokers, 2).await;

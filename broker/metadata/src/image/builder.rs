@@ -191,7 +191,7 @@ impl ImageBuilder {
                 self.delta.topics.insert(name.as_str().into());
                 self.image.mirrors.set_topic(name, data, stat)?;
             }
-            TreePath::Restored => self.note_restore(),
+            TreePath::Restored => self.note_restore(stat.czxid),
             TreePath::BucketOwner => self.image.remote.owner = Some(BucketOwner::decode(data)?),
             TreePath::RestoredSettings => self.set_restored(Some(RestoredSettings::decode(data)?)),
             TreePath::RemoteLog(id, partition) => {
@@ -209,7 +209,8 @@ impl ImageBuilder {
         Ok(())
     }
 
-    fn note_restore(&mut self) {
+    fn note_restore(&mut self, marked_at: Zxid) {
+        self.image.restored_at = Some(marked_at);
         let what = "says that the coordinators were restored from an older copy (set again the \
                     configs that have changed since, then remove the znode)";
         self.note_flaw(&TreePath::Restored, RESTORED_PATH, Some(what.to_owned()));
@@ -484,6 +485,7 @@ impl ImageBuilder {
                 self.delta.deleted_topics.insert(id);
             }
             Some(TreePath::MovePlans) => self.image.move_plans = None,
+            Some(TreePath::Restored) => self.image.restored_at = None,
             Some(TreePath::BucketOwner) => self.image.remote.owner = None,
             Some(TreePath::RestoredSettings) => self.set_restored(None),
             Some(TreePath::RemoteLog(id, partition)) => {

@@ -64,12 +64,13 @@ impl AppliedState {
     }
 
     /// Whether a new replica may give up its log for the leader's. In a tree from a backup, the
-    /// move may have ended long ago, and the leader may have deleted its log. A start finds that
-    /// out before it registers.
+    /// move may have ended long ago, and the leader may have deleted its log. Both brokers find
+    /// that out before they register.
     fn vouches_for_leader(&self, image: &MetadataImage, placed: &PartitionImage) -> bool {
+        let leader = placed.leader.and_then(|id| image.brokers.get(&id));
         self.broker_epoch.is_some()
-            && !self.is_flawed
-            && placed.leader.is_some_and(|id| image.brokers.contains_key(&id))
+            && leader
+                .is_some_and(|it| !image.restored_at.is_some_and(|at| it.broker_epoch.began_by(at)))
     }
 }
 
