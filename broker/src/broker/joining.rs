@@ -71,7 +71,7 @@ pub(crate) async fn give_up_lost(
     if let Some(mark) =
         coordinator.until_answered(async || client.exists(RESTORED_PATH).await).await?
     {
-        parts.image.reached(mark.czxid, MARK_TIMEOUT).await;
+        parts.image.reached(mark.mzxid, MARK_TIMEOUT).await;
     }
     let inputs = AuditInputs {
         client: client.clone(),

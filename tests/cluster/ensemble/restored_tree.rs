@@ -13,7 +13,7 @@ use ottla_client::admin::{Admin, NewTopic};
 use ottla_client::cluster::{Cluster, ClusterOptions};
 use ottla_client::consumer::{Consumer, ConsumerOptions, Position};
 use ottla_client::producer::{Acks, Producer, ProducerOptions, ProducerRecord};
-use ottla_common::cluster_tree::RESTORED_PATH;
+use ottla_common::cluster_tree::{LogHistory, RESTORED_PATH};
 use ottla_common::coordination::client::{Client, ClientConfig};
 use ottla_common::coordination::protocol::CreateMode;
 use ottla_common::coordination::subscription::{Subscription, SubscriptionEvent};
@@ -250,6 +250,35 @@ async fn restore_after_moves(are_moves_in_backup: bool) {
     for (name, count) in topics {
         assert_eq!(read(&brokers, name, count).await, Vec::from_iter(0..count));
     }
+    brokers.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_partition_still_awaits_all_its_replicas_if_its_old_leader_starts_twice() {
+    let properties = [SHORT_SESSIONS, ("min.insync.replicas", "1")];
+    let mut brokers = Brokers::start(2, &properties).await.unwrap();
+    create_topic(&brokers, "t", 2).await;
+    produce(&brokers, "t", 0..10).await;
+    brokers.stop_broker(2).await.unwrap();
+    let copy = ottla_testing::folder();
+    brokers.restart_coordinator(|folder| copy_folder(folder, copy.path())).await.unwrap();
+    brokers.start_broker(2).await.unwrap();
+    let image = &brokers.broker(2).parts().image;
+    image.wait_until(TIMEOUT, |image| is_whole(image, 2)).await.unwrap();
+    brokers.stop_broker(1).await.unwrap();
+    produce(&brokers, "t", 10..20).await;
+    brokers.stop_broker(2).await.unwrap();
+
+    restore_as_new(&mut brokers, copy.path()).await;
+    brokers.start_broker(1).await.unwrap();
+    brokers.stop_broker(1).await.unwrap();
+    brokers.start_broker(1).await.unwrap();
+    let report = |image: &MetadataImage| image.reported_log(BrokerId(1), image.topics["t"].id, 0);
+    let image = &brokers.broker(1).parts().image;
+    let image = image.wait_until(TIMEOUT, |image| report(image).is_some()).await.unwrap();
+    assert_eq!(report(&image).unwrap().history, LogHistory::AheadOfTree);
+    brokers.start_broker(2).await.unwrap();
+    assert_eq!(read(&brokers, "t", 20).await, Vec::from_iter(0..20));
     brokers.stop().await;
 }
 

@@ -37,6 +37,14 @@ async fn restart_during_a_move(is_restored: bool) {
     let mut brokers = Brokers::start(2, &[("min.insync.replicas", "1")]).await.unwrap();
     let disk = Arc::<SlowDisk>::default();
     brokers.start_broker_on(3, FileSystem::with_hook(disk.clone())).await.unwrap();
+    if is_restored {
+        let config = ClientConfig::new(vec![brokers.coordinator.to_string()], "leftovers test");
+        let client = Client::connect(config).await.unwrap();
+        client.ensure(RESTORED_PATH).await.unwrap();
+        client.close().await;
+        brokers.stop_broker(1).await.unwrap();
+        brokers.start_broker(1).await.unwrap();
+    }
     let admin = Admin::new(connect(&brokers).await);
     let topic = NewTopic {
         assignments: [(0, vec![BrokerId(1)])].into(),
@@ -58,14 +66,6 @@ async fn restart_during_a_move(is_restored: bool) {
     let segment = brokers.folder(2).join("0/users-0/00000000000000000000.log");
     // While it is open, no other file gets its inode.
     let leftover = std::fs::File::open(&segment).unwrap();
-    if is_restored {
-        let config = ClientConfig::new(vec![brokers.coordinator.to_string()], "leftovers test");
-        let client = Client::connect(config).await.unwrap();
-        client.ensure(RESTORED_PATH).await.unwrap();
-        client.close().await;
-        brokers.stop_broker(1).await.unwrap();
-        brokers.start_broker(1).await.unwrap();
-    }
 
     brokers.start_broker(2).await.unwrap();
     until_in_sync(&brokers, 2).await;

@@ -191,7 +191,7 @@ impl ImageBuilder {
                 self.delta.topics.insert(name.as_str().into());
                 self.image.mirrors.set_topic(name, data, stat)?;
             }
-            TreePath::Restored => self.note_restore(stat.czxid),
+            TreePath::Restored => self.note_restore(stat.mzxid),
             TreePath::BucketOwner => self.image.remote.owner = Some(BucketOwner::decode(data)?),
             TreePath::RestoredSettings => self.set_restored(Some(RestoredSettings::decode(data)?)),
             TreePath::RemoteLog(id, partition) => {

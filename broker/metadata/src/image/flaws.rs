@@ -11,7 +11,8 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 use ottla_common::cluster_tree::{
-    ConfigKind, ConfigOverrides, PartitionLosses, PartitionState, TopicAssignment, TreePath,
+    ConfigKind, ConfigOverrides, PartitionLosses, PartitionState, RESTORED_PATH, TopicAssignment,
+    TreePath,
 };
 use ottla_common::types::Zxid;
 
@@ -64,6 +65,13 @@ impl Flaws {
     /// Whether the records of a topic must not be deleted.
     pub fn affect(&self, topic: &str) -> bool {
         !self.found.is_empty() && (self.affect_all() || self.any(Scope::Topic(topic.to_owned())))
+    }
+
+    /// The same, without the mark of a restore.
+    pub fn affect_besides_restore(&self, topic: &str) -> bool {
+        let mut general = self.found.keys().take_while(|(scope, ..)| *scope == Scope::AllTopics);
+        general.any(|(_, path, _)| path != RESTORED_PATH)
+            || self.any(Scope::Topic(topic.to_owned()))
     }
 
     /// Whether the configs of brokers are in doubt, or the whole tree.

@@ -347,6 +347,8 @@ impl Resignation {
         await_gaps(kept, image, peers).await;
         self.refetch_missing(kept, image).await?;
         self.refetch_outdated(kept, &outdated, image).await?;
+        // An earlier start may have updated the record while elections still await other replicas.
+        let history = if image.restored_at.is_some() { LogHistory::AheadOfTree } else { history };
         let mut found = kept.describe(image, self.broker_id, history);
         for log in disbelieved {
             let at_start = found.entry(log.topic_partition().clone());
@@ -374,7 +376,14 @@ impl Resignation {
              backup: partitions without a leader wait for all their replicas, and nothing is \
              deleted until you have checked the configs and removed {RESTORED_PATH}"
         );
-        self.client.ensure(RESTORED_PATH).await
+        match self.client.exists(RESTORED_PATH).await? {
+            // A mark from the backup would vouch for the backup's registrations.
+            Some(mark) if mark.mzxid <= recorded_at => {
+                put(&self.client, RESTORED_PATH, Vec::new()).await.map(drop)
+            }
+            Some(_) => Ok(()),
+            None => self.client.ensure(RESTORED_PATH).await,
+        }
     }
 
     /// Leaves these ISRs even as their last member, and notes which logs they await.

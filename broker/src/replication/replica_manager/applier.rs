@@ -69,6 +69,7 @@ impl AppliedState {
     fn vouches_for_leader(&self, image: &MetadataImage, placed: &PartitionImage) -> bool {
         let leader = placed.leader.and_then(|id| image.brokers.get(&id));
         self.broker_epoch.is_some()
+            && !image.flaws.affect_besides_restore(&self.topic.name)
             && leader
                 .is_some_and(|it| !image.restored_at.is_some_and(|at| it.broker_epoch.began_by(at)))
     }
