@@ -1,6 +1,7 @@
 //! Picks the handler for the APIs that also carry Ottla's own requests. The table of these requests
 //! is in `ottla_protocol::additions`, and each has a file in `additions/`.
 
+mod backlogs;
 mod bucket;
 mod catch_up;
 mod copy;

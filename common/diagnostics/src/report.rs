@@ -27,6 +27,8 @@ pub struct HistoryQuery {
     pub losses: bool,
     /// Has the broker check its groups first, which may take seconds.
     pub refreshes_losses: bool,
+    /// Has the broker wait for followers that lack `acks=1` records, which may take seconds.
+    pub awaits_backlogs: bool,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

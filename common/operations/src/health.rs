@@ -341,7 +341,8 @@ async fn view_of(admin: &Admin, broker: BrokerId) -> Result<View, ClientError> {
     let connection = admin.cluster().connection(broker).await?;
     let all = MetadataRequest { topics: None, ..MetadataRequest::default() };
     let metadata = connection.send(&all).await?;
-    let cluster = connection.send(&wire::request(&HistoryQuery::default())).await?;
+    let query = HistoryQuery { awaits_backlogs: true, ..HistoryQuery::default() };
+    let cluster = connection.send(&wire::request(&query)).await?;
     let history = wire::report(&cluster).unwrap_or_default();
     Ok(View { metadata, is_cut_off: metadata_age::get(&cluster).is_some(), history })
 }

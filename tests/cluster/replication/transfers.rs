@@ -221,7 +221,7 @@ async fn a_successor_that_hangs_is_reported_is_not_elected_and_blocks_no_shutdow
 
     let hang = Hang::begin(&site.disk);
     write(&producer, 1).await;
-    Polling::every_ms(100, TIMEOUT).until_true("health names the backlog", has_backlog).await;
+    assert!(has_backlog().await, "health passes while the backlog is young");
     site.elect().await;
     assert_eq!(site.state().leader, Some(BrokerId(1)));
     write(&producer, 2).await;
@@ -246,7 +246,9 @@ async fn a_replica_that_catches_up_during_a_shutdown_is_not_elected_without_a_pa
         .await
         .unwrap();
     let record = ProducerRecord { topic: "late", value: Some(b"v"), ..Default::default() };
-    producer.send(record).await.unwrap().await.unwrap();
+    // Until the record is committed, an empty replica can join the ISR.
+    let committing = Producer::new(connect(&site.brokers).await, ProducerOptions::default());
+    committing.unwrap().send(record).await.unwrap().await.unwrap();
     let (successor, newcomer) = (Hang::begin(&site.disk), Hang::begin(&third_disk));
     let wanted = [(TopicPartition::new("late", 0), Some(vec![BrokerId(1), BrokerId(3)]))].into();
     site.admin.alter_partition_reassignments(&wanted).await.unwrap().remove(0).1.unwrap();

@@ -120,6 +120,7 @@ async fn refusals_are_named_to_those_who_may_see_them() {
         replicas_only: false,
         coordinators: false,
         losses: true,
+        awaits_backlogs: true,
         refreshes_losses: true,
     };
     rig.admin.delete_records(&[(partition(0), 4)]).await.remove(0).1.unwrap();

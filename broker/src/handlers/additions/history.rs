@@ -8,14 +8,14 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_common::clock::{monotonic_ms, wall_time_ms};
-use ottla_common::types::{BrokerId, TopicPartition};
+use ottla_common::clock::wall_time_ms;
+use ottla_common::types::TopicPartition;
 use ottla_diagnostics::age_ms;
 use ottla_diagnostics::limits::REPORTED_FLOWS_MAX;
 use ottla_diagnostics::losses::LossReport;
 use ottla_diagnostics::report::{
-    BacklogReport, ClientName, CoordinatorReport, DirReport, GroupReport, HistoryQuery,
-    HistoryReport, IncidentKind, IncidentReport, Point, ReplicaReport, UnreachableBroker,
+    ClientName, CoordinatorReport, DirReport, GroupReport, HistoryQuery, HistoryReport,
+    IncidentKind, IncidentReport, Point, ReplicaReport, UnreachableBroker,
 };
 use ottla_diagnostics::series::Growth;
 use ottla_diagnostics::wire;
@@ -23,7 +23,7 @@ use ottla_metadata::ensemble::{TroubledMember, survey};
 use ottla_protocol::messages::describe_cluster::DescribeClusterRequest;
 use ottla_storage::dir::log_dirs::LogDir;
 
-use super::traffic;
+use super::{backlogs, traffic};
 use crate::handlers::Served;
 use crate::handlers::shared::authorization::{Operation, Resource};
 use crate::handlers::shared::context::Context;
@@ -32,9 +32,7 @@ use crate::history::now_ms;
 use crate::network::{Close, Reply};
 use crate::replication::background::repairs::damage_of;
 use crate::replication::partition::Partition;
-use crate::replication::partition::pause::backlogs;
 use crate::sampling::{key_of, sample, sample_syncs};
-use crate::transfers::BACKLOG_MS;
 
 /// The time over which the growth of logs is measured. Retention frees space in steps, by default
 /// every five minutes.
@@ -45,9 +43,6 @@ const GROWING_MAX: usize = 3;
 
 /// A failing disk makes thousands of replicas unusable.
 const UNUSABLE_MAX: usize = 10;
-
-/// A slow broker is behind in all its partitions.
-const BACKLOGS_MAX: usize = 10;
 
 /// How long a query waits for a new check of the groups.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(2);
@@ -62,7 +57,7 @@ struct Asker<'a> {
 
 pub(super) fn handle(context: Context, request: DescribeClusterRequest) -> Served {
     let Some(query) = wire::query(&request) else { return traffic::handle(&context, &request) };
-    if !query.coordinators && !query.refreshes_losses {
+    if !query.coordinators && !query.refreshes_losses && !query.awaits_backlogs {
         return Served::Now(reply(&context, &request, &report(&context, &query)));
     }
     Served::Later(Box::pin(async move {
@@ -70,7 +65,11 @@ pub(super) fn handle(context: Context, request: DescribeClusterRequest) -> Serve
             context.parts.lag.refresh(REFRESH_TIMEOUT).await;
         }
         let coordinators = if query.coordinators { coordinators(&context).await } else { None };
-        reply(&context, &request, &HistoryReport { coordinators, ..report(&context, &query) })
+        let mut report = HistoryReport { coordinators, ..report(&context, &query) };
+        if query.awaits_backlogs {
+            report.backlogs = backlogs::lasting(&context).await;
+        }
+        reply(&context, &request, &report)
     }))
 }
 
@@ -119,7 +118,7 @@ fn report(context: &Context, query: &HistoryQuery) -> HistoryReport {
     report.lacks_oauth_keys = context.parts.logins.authenticator.lacks_keys();
     let is_fault_shown = |topic: Option<&str>| topic.map_or(asker.is_privileged, is_shown);
     report.faults = DataFaults::of(&context.parts).listed(is_fault_shown);
-    report.backlogs = asker.backlogs();
+    report.backlogs = backlogs::old(context);
     if context.image.controller == Some(context.parts.broker_id) {
         let image = &context.image;
         report.misplacements.extend(image.brokers.keys().filter_map(|id| image.lack_of(*id)));
@@ -179,21 +178,6 @@ impl Asker<'_> {
                 && self.may_describe(Resource::Topic(&name.topic))
         });
         unusable.take(UNUSABLE_MAX).map(|name| (name.topic.to_string(), name.partition)).collect()
-    }
-
-    fn backlogs(&self) -> Vec<BacklogReport> {
-        let (mut reports, now_ms) = (Vec::new(), monotonic_ms());
-        for held in self.context.parts.replicas.all() {
-            let TopicPartition { topic, partition } = held.topic_partition();
-            for (BrokerId(broker), lag_ms) in backlogs(&held, now_ms) {
-                if lag_ms >= BACKLOG_MS && self.may_describe(Resource::Topic(topic)) {
-                    let (topic, partition) = (topic.to_string(), *partition);
-                    reports.push(BacklogReport { topic, partition, broker, lag_ms });
-                }
-            }
-        }
-        reports.truncate(BACKLOGS_MAX);
-        reports
     }
 
     fn losses(&self) -> LossReport {

@@ -334,6 +334,10 @@ impl Leadership {
         if broker_epoch < follower.broker_epoch {
             return Err(FetchRefused::StaleBrokerEpoch);
         }
+        if broker_epoch > follower.broker_epoch {
+            // Having caught up just before a restart says nothing about the backlog since.
+            follower.target = None;
+        }
         follower.broker_epoch = broker_epoch;
         let start_before = std::mem::replace(&mut follower.log_start_offset, log_start_offset);
         follower.ends = ends;

@@ -15,10 +15,12 @@ impl Leadership {
     /// The in-sync followers that lack records before this offset, and for how long each has been
     /// behind.
     pub(crate) fn backlogs(&self, offset: i64, now_ms: u64) -> Vec<(BrokerId, u64)> {
-        let lacking = self.record.isr.iter().filter(|id| !self.is_copied_by(**id, offset));
+        let followers = self.record.isr.iter().filter(|id| **id != self.broker_id);
+        let lacking = followers.filter(|id| !self.is_copied_by(**id, offset));
         let lag = |id: &BrokerId| {
-            Some((*id, now_ms.saturating_sub(self.followers.get(id)?.behind_since_ms?)))
+            let since_ms = self.followers.get(id).and_then(|known| known.behind_since_ms);
+            (*id, since_ms.map_or(0, |since_ms| now_ms.saturating_sub(since_ms)))
         };
-        lacking.filter_map(lag).collect()
+        lacking.map(lag).collect()
     }
 }

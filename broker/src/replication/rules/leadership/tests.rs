@@ -103,6 +103,18 @@ fn a_follower_that_returns_copies_that_too() {
 }
 
 #[test]
+fn a_follower_that_returns_at_once_copies_that_too() {
+    let mut leadership = led_by_one(&[1, 2]);
+    fetch(&mut leadership, 2, 10, 10, 0);
+    leadership.update(&state(&[1], 1));
+    let (broker_id, broker_epoch) = (BrokerId(2), BrokerEpoch(8));
+    let restarted =
+        FollowerFetch { broker_id, broker_epoch, log_start_offset: 0, ends: ends(10), now_ms: 500 };
+    leadership.fetched(restarted, 50_000, DISK).unwrap();
+    assert_eq!(propose(&mut leadership, 50_000, 500), None);
+}
+
+#[test]
 fn a_follower_in_sync_has_a_backlog_only_of_acknowledged_records() {
     let mut leadership = led_by_one(&[1, 2, 3]);
     fetch(&mut leadership, 2, 500, 500, 0);
