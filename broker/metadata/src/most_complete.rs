@@ -144,8 +144,17 @@ fn disputes(other: &ReportedLog, log: &ReportedLog) -> bool {
 /// Rule 2. `None` if each choice would lose records that another replica has.
 fn substitute(damaged: Entry, reports: &[Entry]) -> Option<Entry> {
     let (id, ReportedLog { end, lost_from, .. }) = damaged;
+    // The damaged log may have lost its later epochs too. Then only other replicas show that a
+    // long log of an earlier epoch has other records.
+    let is_superseded = |log: &ReportedLog| {
+        let mut later = reports.iter().filter(|(_, other)| other.end.epoch > log.end.epoch);
+        later.any(|(_, other)| other.epoch_start < end.offset)
+    };
     let has_all = |(_, log): &Entry| {
-        log.lost_from.is_none() && log.end.epoch >= end.epoch && log.end.offset >= end.offset
+        log.lost_from.is_none()
+            && log.end.epoch >= end.epoch
+            && log.end.offset >= end.offset
+            && !is_superseded(log)
     };
     let has_some = |(other, log): &Entry| {
         *other != id && Some(log.lost_from.unwrap_or(log.end.offset)) > lost_from

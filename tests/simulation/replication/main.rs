@@ -334,6 +334,11 @@ mod tests {
     }
 
     #[test]
+    fn a_diverged_log_does_not_replace_a_member_that_has_lost_its_epochs() {
+        assert_eq!(ReplicationWorld::new(443_318_391, None).run(), Ok(()));
+    }
+
+    #[test]
     fn random_mirrors_violate_no_invariant() {
         run_random_seeds::<MirrorWorld>();
     }

@@ -84,6 +84,14 @@ fn a_damaged_member_leads_only_if_nobody_has_what_it_lost() {
 }
 
 #[test]
+fn a_long_log_does_not_replace_a_damaged_member_if_a_later_epoch_contradicts_it() {
+    let (long, member) = (log(1, 134, Closed), damaged(log(3, 89, Closed), 0));
+    let with = |end| compared(&[3], &[long, in_epoch_two(log(2, end, Closed), 28), member]);
+    assert_eq!(with(82).winners, ids(&[]), "an operator has to choose");
+    assert_eq!(with(89).winners, ids(&[2]));
+}
+
+#[test]
 fn the_isr_of_an_old_tree_does_not_count() {
     let newest = in_epoch_two(log(3, 80, AheadOfTree), 50);
     let outcome = compared(&[1, 2], &[log(1, 100, Closed), log(2, 100, Running), newest]);
