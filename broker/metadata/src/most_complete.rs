@@ -7,8 +7,9 @@
 //! 1. Among the members without a known loss, the most complete log wins. Another replica wins only
 //!    if its log continues that one. A leader epoch that only one batch has may be damaged, so it
 //!    does not outweigh a member that has other records there.
-//! 2. If all members have known losses, a replica wins that has everything that they should have.
-//!    A damaged member leads only if no other replica has any of what it lost.
+//! 2. If all members have known losses, a replica wins that has everything that they should have,
+//!    unless another replica has a later epoch among those records. A damaged member leads only if
+//!    no other replica has any of what it lost.
 //! 3. If a log is newer than the tree, the members mean nothing and the most complete log wins.
 //! 4. The election waits for replicas that have not reported, the longer the less the winner can be
 //!    trusted; in cases 2 and 3 without a limit.

@@ -339,10 +339,11 @@ pub async fn bucket_warnings(admin: &Admin) -> Vec<HealthProblem> {
 
 async fn view_of(admin: &Admin, broker: BrokerId) -> Result<View, ClientError> {
     let connection = admin.cluster().connection(broker).await?;
-    let all = MetadataRequest { topics: None, ..MetadataRequest::default() };
-    let metadata = connection.send(&all).await?;
     let query = HistoryQuery { awaits_backlogs: true, ..HistoryQuery::default() };
     let cluster = connection.send(&wire::request(&query)).await?;
+    // Second, since a follower may leave its ISR while the broker waits for it.
+    let all = MetadataRequest { topics: None, ..MetadataRequest::default() };
+    let metadata = connection.send(&all).await?;
     let history = wire::report(&cluster).unwrap_or_default();
     Ok(View { metadata, is_cut_off: metadata_age::get(&cluster).is_some(), history })
 }

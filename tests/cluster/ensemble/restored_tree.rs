@@ -279,6 +279,17 @@ async fn a_partition_still_awaits_all_its_replicas_if_its_old_leader_starts_twic
     assert_eq!(report(&image).unwrap().history, LogHistory::AheadOfTree);
     brokers.start_broker(2).await.unwrap();
     assert_eq!(read(&brokers, "t", 20).await, Vec::from_iter(0..20));
+
+    // That ends with the mark.
+    for id in [1, 2] {
+        brokers.stop_broker(id).await.unwrap();
+    }
+    brokers.start_broker(2).await.unwrap();
+    let client = client_at(brokers.coordinator).await;
+    client.delete(RESTORED_PATH, None).await.unwrap();
+    client.close().await;
+    let image = &brokers.broker(2).parts().image;
+    assert!(image.wait_until(TIMEOUT, |image| is_whole(image, 1)).await.is_some());
     brokers.stop().await;
 }
 

@@ -266,7 +266,7 @@ impl LogAudit {
         let locked_out = self.locked_out(image);
         for name in self.leaderless.iter().chain(&locked_out).filter(|_| registered_at.is_some()) {
             let Some(topic) = image.topic(&name.topic) else { continue };
-            let Some(log) = self.describe(topic, name) else { continue };
+            let Some(log) = self.describe(image, topic, name) else { continue };
             if room == 0 {
                 pages.push(empty());
                 room = ENTRIES_PER_PAGE_MAX;
@@ -300,7 +300,12 @@ impl LogAudit {
     }
 
     /// `None` if the log cannot be read, or there is no other to compare it with.
-    fn describe(&self, topic: &TopicImage, name: &TopicPartition) -> Option<ReportedLog> {
+    fn describe(
+        &self,
+        image: &MetadataImage,
+        topic: &TopicImage,
+        name: &TopicPartition,
+    ) -> Option<ReportedLog> {
         let state = topic.partition(name.partition).filter(|state| state.replicas.len() > 1)?;
         let replica = self.inputs.replicas.partition(&name.topic, name.partition).ok()?;
         if replica.topic_id() != topic.id || replica.leader_epoch() != state.leader_epoch {
@@ -309,13 +314,19 @@ impl LogAudit {
         let log = replica.log().local();
         let end = position_of(&log);
         let at_start = self.unconfirmed.get(name).filter(|found| found.topic_id == topic.id);
+        let history = match at_start {
+            None => LogHistory::Running,
+            // Only the first start after a restore finds its directories newer than their record.
+            Some(_) if image.restored_at.is_some() => LogHistory::AheadOfTree,
+            Some(found) => found.history,
+        };
         Some(ReportedLog {
             leader_epoch: state.leader_epoch,
             end,
             epoch_start: log
                 .end_offset_for_leader_epoch(end.epoch - 1)
                 .map_or(0, |before| before.end_offset),
-            history: at_start.map_or(LogHistory::Running, |found| found.history),
+            history,
             lost_from: log.damage().missing_offsets().first().map(|range| range.first),
             is_epoch_unconfirmed: log.damage().unconfirmed_epoch().is_some(),
         })

@@ -347,8 +347,6 @@ impl Resignation {
         await_gaps(kept, image, peers).await;
         self.refetch_missing(kept, image).await?;
         self.refetch_outdated(kept, &outdated, image).await?;
-        // An earlier start may have updated the record while elections still await other replicas.
-        let history = if image.restored_at.is_some() { LogHistory::AheadOfTree } else { history };
         let mut found = kept.describe(image, self.broker_id, history);
         for log in disbelieved {
             let at_start = found.entry(log.topic_partition().clone());

@@ -93,8 +93,8 @@ fn reason(image: &MetadataImage, name: &TopicPartition) -> Option<String> {
     };
     if is_stuck {
         return Some(
-            "has no replica with all records (put a whole copy in place of the damaged one, or \
-             stop that broker and run \"ottla topics elect --unclean\")"
+            "has no replica that is known to have all records (put a whole copy in place of the \
+             damaged one, or stop that broker and run \"ottla topics elect --unclean\")"
                 .to_owned(),
         );
     }
