@@ -12,15 +12,15 @@ from servers.health import Health
 
 from . import jobs
 from .clients import Clients
-from .ledger import INTERNAL, PARTITIONS, Unavailable, Wrong
+from .ledger import INTERNAL, MIRRORED, PARTITIONS, PROMOTED, Unavailable, Wrong
 from .site import BROKERS, COORDINATOR, SERVERS, Site, copy
 
 # A cluster that has reported nothing may just be slow, and so may one whose accident is undone.
 LONG_PATIENCE = 5
 # How long the brokers run before the last check: two rounds of retention and compaction.
 DELETION_S = 0.9
-# This makes a topic a mirror again, which takes no writes without its source. `ottla cluster health` does not check mirrors.
-MIRROR_AGAIN = "tree/brokers/topics/promoted/mirror:older-value"
+# These make a topic a mirror again, which takes no writes without its source. `ottla cluster health` does not check mirrors.
+MIRROR_AGAIN = re.compile(r"tree/brokers/topics/promoted/mirror:older-value|coordinator/(log/)?:older-copy")
 
 
 class Case:
@@ -145,10 +145,11 @@ class Trial:
 
     def check_promise(self):
         """No message in a log excuses a cluster that does not serve while `ottla cluster health` passes."""
-        if self.pair == MIRROR_AGAIN or set(BROKERS) <= set(self.site.ended()):
+        if set(BROKERS) <= set(self.site.ended()):
             return
         health = Health(self.site.ottla, self.site.bootstrap, ["--brokers", str(len(BROKERS))])
-        if problems := health.check_promise(self.clients.serve, self.patience_s * LONG_PATIENCE):
+        mirrors = (MIRRORED, PROMOTED) if MIRROR_AGAIN.fullmatch(self.pair) else (MIRRORED,)
+        if problems := health.check_promise(lambda: self.clients.serve(mirrors), self.patience_s * LONG_PATIENCE):
             self.note(f"health fails: {problems[0]}")
 
     def check_and_write(self):

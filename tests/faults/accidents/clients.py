@@ -11,7 +11,7 @@ from confluent_kafka.admin import AdminClient
 
 from servers import Failed
 
-from .ledger import COMPACTED, DELETED, INTERNAL, MIRRORED, PARTITIONS, PLAIN, TRANSACTIONAL, Record, Unavailable, Wrong, label
+from .ledger import COMPACTED, DELETED, INTERNAL, PARTITIONS, PLAIN, TRANSACTIONAL, Record, Unavailable, Wrong, label
 from .site import BROKERS
 
 # Older than the default retention: these records survive only as long as their topic's config applies.
@@ -134,11 +134,11 @@ class Clients:
         partitions = [partition for partition in PARTITIONS if partition[0] in (PLAIN, COMPACTED)]
         self.write(self.producer(), [each for partition in partitions for each in self.new_records(partition, 1)])
 
-    def serve(self):
+    def serve(self, mirrors):
         """Reads everything, and writes to every partition that no mirror owns, internal ones too."""
         self.check_records()
         self.check_offsets()
-        partitions = [partition for partition in PARTITIONS if partition[0] not in (TRANSACTIONAL, MIRRORED)]
+        partitions = [partition for partition in PARTITIONS if partition[0] not in (TRANSACTIONAL, *mirrors)]
         self.write(self.producer(), [each for partition in partitions for each in self.new_records(partition, 1)])
         self.transaction(self.transactional_producer(), 1, "commit")
         self.commit("alone", self.ledger.offsets["alone"])
