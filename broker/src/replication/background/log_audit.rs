@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
-use ottla_common::cluster_tree::{Condition, LogHistory, LogReport, RESTORED_PATH, ReportedLog};
+use ottla_common::cluster_tree::{Condition, LogHistory, LogReport, ReportedLog};
 use ottla_common::coordination::client::{Client, CoordinationClientError};
 use ottla_common::problems::Problems;
 use ottla_common::shutdown::Shutdown;
@@ -128,7 +128,7 @@ impl LogAudit {
 
     async fn claim_moved(&mut self, image: &MetadataImage) -> Result<(), CoordinationClientError> {
         let AuditInputs { client, broker_id, replicas, .. } = &self.inputs;
-        let is_restored = image.flaws.concern(RESTORED_PATH);
+        let is_restored = image.restored_at.is_some();
         let mut due: BTreeMap<Arc<str>, Vec<Claim>> = BTreeMap::new();
         self.unassigned.retain(|name| {
             let (Some(found), Some(_)) =
