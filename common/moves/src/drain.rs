@@ -47,8 +47,7 @@ pub fn begin(survey: &Survey, before: &MovePlans, new: NewDrain) -> Result<Begun
     let mut plans = before.clone();
     plans.insert(plan.clone());
     plans.supersede_healing(goal);
-    let mut loads = Loads::new(survey, &plans.moves);
-    loads.awaits_evictions = true;
+    let loads = Loads::new(survey, &plans.moves);
     let drained = drained_brokers(&plans);
     plans.racks = usable_racks(&loads, before, &drained);
     if running.is_some() {
@@ -78,7 +77,8 @@ pub fn begin(survey: &Survey, before: &MovePlans, new: NewDrain) -> Result<Begun
     if !has_work {
         (plans.plans, plans.moves) = (before.plans.clone(), before.moves.clone());
     }
-    if has_work || survey.broker(broker).takes_replicas() {
+    let emptied = survey.broker(broker);
+    if has_work || (emptied.availability != Availability::Down && !emptied.is_cordoned) {
         plans.cancel(Goal::Balance, format!("{goal} has taken its place"));
     }
     if has_work {
@@ -172,8 +172,9 @@ pub(crate) fn enqueue<'a>(
             let remainder = queue.of(goal);
             remainder.add(partition, bytes);
             let vacancy = Vacancy { partition, from, staying: &staying, present: &present };
-            if let Some(to) = drains.replacement(&vacancy, loads, &mut remainder.obstacles)
-                && let Some(disk) = loads.reserve(to, partition, survey.ceiling())
+            let replacement = drains.replacement(&vacancy, loads, &mut remainder.obstacles);
+            if let Some((to, ceiling)) = replacement
+                && let Some(disk) = loads.reserve(to, partition, ceiling)
             {
                 let is_shared = |id| {
                     survey.rack(id).is_some_and(|rack| {
@@ -186,7 +187,12 @@ pub(crate) fn enqueue<'a>(
                 staying.push(to);
                 present.retain(|id| *id != from);
                 present.push(to);
-                queue.offer(ReadyMove { goal, partition, from, to, disk });
+                let planned = ReadyMove { goal, partition, from, to, disk };
+                if ceiling.follows_evictions {
+                    queue.take(planned);
+                } else {
+                    queue.offer(planned);
+                }
             }
         }
     }
@@ -216,12 +222,15 @@ struct Vacancy<'a, 'b> {
 impl Drains<'_> {
     /// The broker with room and the fewest replicas, in a rack that the partition does not use.
     /// The partition loses a rack only if the cluster has none left for it.
+    ///
+    /// Also returns the ceiling below which it fits. A replica that fits only after evictions waits
+    /// for them, and keeps its room from smaller ones.
     fn replacement<'a>(
         &self,
         vacancy: &Vacancy<'a, '_>,
         loads: &Loads<'_>,
         obstacles: &mut Obstacles<'a>,
-    ) -> Option<BrokerId> {
+    ) -> Option<(BrokerId, Ceiling)> {
         let Vacancy { partition, from, staying, present } = *vacancy;
         let racks_of = |ids: &[BrokerId]| -> Vec<&str> {
             ids.iter().filter(|id| **id != from).filter_map(|id| self.survey.rack(*id)).collect()
@@ -262,17 +271,20 @@ impl Drains<'_> {
         let comfortable = Ceiling::strict(self.survey.limits.percent_below(FILL_MARGIN_PERCENT));
         let fits = |load: &BrokerLoad<'_>, ceiling| load.place_for(partition, ceiling).is_some();
         let lacked = |id: &BrokerId| self.survey.lacked_by(*id, partition);
-        let best = (candidates.iter())
-            .filter(|(_, load)| load.broker.takes_replicas() && fits(load, ceiling))
-            .filter(|(id, _)| lacked(id).is_none())
-            .min_by_key(|(id, load)| {
-                let shares_rack = (is_in(load, &used), is_in(load, &used_now));
-                let is_full = !fits(load, Ceiling::strict(ceiling.percent));
-                let ease = (load.has_stall, partition.missing_on(**id));
-                (shares_rack, is_full, ease, !fits(load, comfortable), load.replicas)
-            });
-        if let Some((id, _)) = best {
-            return Some(**id);
+        for ceiling in [ceiling, Ceiling { follows_evictions: true, ..ceiling }] {
+            let best = (candidates.iter())
+                .filter(|(_, load)| load.broker.takes_replicas() && fits(load, ceiling))
+                .filter(|(_, load)| !(ceiling.follows_evictions && load.has_stall))
+                .filter(|(id, _)| lacked(id).is_none())
+                .min_by_key(|(id, load)| {
+                    let shares_rack = (is_in(load, &used), is_in(load, &used_now));
+                    let is_full = !fits(load, Ceiling::strict(ceiling.percent));
+                    let ease = (load.has_stall, partition.missing_on(**id));
+                    (shares_rack, is_full, ease, !fits(load, comfortable), load.replicas)
+                });
+            if let Some((id, _)) = best {
+                return Some((**id, ceiling));
+            }
         }
         let may_have_room =
             |load: &BrokerLoad<'_>| !load.broker.takes_replicas() || load.broker.has_unknown_room();

@@ -19,8 +19,27 @@ pub(crate) struct BrokerLoad<'a> {
     pub replicas: usize,
     /// How many of these are preferred leaders.
     pub leaders: usize,
-    /// The bytes that have yet to arrive, by disk.
-    incoming: Vec<i64>,
+    /// By disk.
+    incoming: Vec<Incoming>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Incoming {
+    /// What has yet to arrive.
+    bytes: i64,
+    /// The part of it that moves bring, and that the bucket has.
+    evictable_bytes: i64,
+}
+
+impl Incoming {
+    fn add_move(&mut self, needed: i64, partition: &SurveyedPartition) {
+        self.bytes += needed;
+        self.evictable_bytes += partition.evictable_bytes().min(needed);
+    }
+
+    fn counted(self, ceiling: Ceiling) -> i64 {
+        self.bytes - if ceiling.follows_evictions { self.evictable_bytes } else { 0 }
+    }
 }
 
 /// Where a new replica fits.
@@ -37,7 +56,9 @@ impl BrokerLoad<'_> {
     pub(crate) fn rooms(&self, ceiling: Ceiling) -> impl Iterator<Item = (usize, i64)> {
         let disks = self.broker.disks.iter().zip(&self.incoming).enumerate();
         let open = disks.filter(|(_, (disk, _))| !disk.is_cordoned);
-        open.map(move |(index, (disk, incoming))| (index, disk.room(*incoming, ceiling)))
+        open.map(move |(index, (disk, incoming))| {
+            (index, disk.room(incoming.counted(ceiling), ceiling))
+        })
     }
 
     fn roomiest(&self, ceiling: Ceiling) -> Option<(usize, i64)> {
@@ -77,15 +98,13 @@ pub(crate) struct Loads<'a> {
     pub brokers: BTreeMap<BrokerId, BrokerLoad<'a>>,
     ceiling: Ceiling,
     is_limit_lowered: bool,
-    /// Whether each new replica is taken to evict what the bucket has before the next one comes.
-    pub awaits_evictions: bool,
 }
 
 impl<'a> Loads<'a> {
     pub(crate) fn new(survey: &'a Survey, moves: &[ReplicaMove]) -> Self {
         let ceiling = survey.ceiling();
         let brokers = survey.brokers.iter().map(|(&id, broker)| {
-            let incoming = vec![0; broker.disks.len()];
+            let incoming = vec![Incoming::default(); broker.disks.len()];
             (id, BrokerLoad { id, broker, has_stall: false, replicas: 0, leaders: 0, incoming })
         });
         let mut brokers: BTreeMap<_, _> = brokers.collect();
@@ -108,16 +127,15 @@ impl<'a> Loads<'a> {
                     .or_else(|| load.roomiest(ceiling).map(|(index, _)| index));
                 let mut disks = load.broker.disks.iter().zip(&mut load.incoming);
                 if let Some((disk, incoming)) = disk.and_then(|index| disks.nth(index)) {
-                    *incoming += partition.room_needed_on(id, disk).max(unmeasured);
+                    let needed = partition.room_needed_on(id, disk).max(unmeasured);
+                    match moved {
+                        Some(_) => incoming.add_move(needed, partition),
+                        None => incoming.bytes += needed,
+                    }
                 }
             }
         }
-        Self {
-            brokers,
-            ceiling,
-            is_limit_lowered: survey.is_limit_lowered,
-            awaits_evictions: false,
-        }
+        Self { brokers, ceiling, is_limit_lowered: survey.is_limit_lowered }
     }
 
     /// The brokers that take replicas, in the order of their IDs.
@@ -142,8 +160,7 @@ impl<'a> Loads<'a> {
         let load = self.brokers.get_mut(&broker)?;
         let place = load.place_for(partition, ceiling)?;
         load.replicas += 1;
-        let evicted = if self.awaits_evictions { partition.evictable_bytes() } else { 0 };
-        *load.incoming.get_mut(place.disk)? += (place.needed - evicted).max(REPLICA_OVERHEAD_BYTES);
+        load.incoming.get_mut(place.disk)?.add_move(place.needed, partition);
         load.broker.disks.get(place.disk)
     }
 
@@ -175,9 +192,11 @@ impl<'a> Loads<'a> {
         let mut disks = load.broker.disks.iter().zip(&mut load.incoming);
         let Some((disk, incoming)) = index.and_then(|index| disks.nth(index)) else { return false };
         let ceiling = Ceiling { percent: self.ceiling.percent + OVERRUN_PERCENT, ..self.ceiling };
-        let is_overrun = disk.is_measured() && disk.room(*incoming, ceiling) < 0;
+        let is_overrun = disk.is_measured() && disk.room(incoming.bytes, ceiling) < 0;
         if is_overrun {
-            *incoming -= partition.room_needed_on(moved.to, disk);
+            let needed = partition.room_needed_on(moved.to, disk);
+            incoming.bytes -= needed;
+            incoming.evictable_bytes -= partition.evictable_bytes().min(needed);
         }
         is_overrun
     }

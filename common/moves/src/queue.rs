@@ -85,9 +85,16 @@ impl<'a> Queue<'a> {
 
     /// Adds a move that has room, unless its partition cannot move now.
     pub(crate) fn offer(&mut self, offered: ReadyMove<'a>) {
-        let ReadyMove { goal, partition, from, .. } = offered;
+        if self.take(offered) {
+            self.ready.push(offered);
+        }
+    }
+
+    /// Keeps other moves from the partition. Returns false if it cannot move now.
+    pub(crate) fn take(&mut self, planned: ReadyMove<'a>) -> bool {
+        let ReadyMove { goal, partition, from, .. } = planned;
         if self.is_taken(partition) && partition.leader.is_some() {
-            return;
+            return false;
         }
         // A reassignment to a broker that has died never ends, so an operator's drain redirects it.
         let redirects = !goal.is_healing()
@@ -95,10 +102,13 @@ impl<'a> Queue<'a> {
             && !partition.complete.contains(&from);
         match obstacle_of(partition).filter(|found| !(redirects && *found == Obstacle::Reassigning))
         {
-            Some(obstacle) => self.of(goal).obstacles.add(obstacle, partition),
+            Some(obstacle) => {
+                self.of(goal).obstacles.add(obstacle, partition);
+                false
+            }
             None => {
                 self.taken.insert(partition.key);
-                self.ready.push(offered);
+                true
             }
         }
     }

@@ -131,11 +131,13 @@ pub(crate) struct Ceiling {
     pub percent: i64,
     /// Whether logs may take a negligible share of a disk that is fuller.
     pub admits_negligible: bool,
+    /// Whether the replicas that move there have first evicted what the bucket has.
+    pub follows_evictions: bool,
 }
 
 impl Ceiling {
     pub(crate) fn strict(percent: i64) -> Self {
-        Self { percent, admits_negligible: false }
+        Self { percent, admits_negligible: false, follows_evictions: false }
     }
 }
 
@@ -286,7 +288,7 @@ impl Survey {
 
     /// On a disk that is short, even a negligible replica would have records deleted early.
     pub(crate) fn ceiling_at(&self, percent: i64) -> Ceiling {
-        Ceiling { percent, admits_negligible: !self.has_floor }
+        Ceiling { admits_negligible: !self.has_floor, ..Ceiling::strict(percent) }
     }
 
     /// What keeps a broker from serving a partition's clients: a service that most brokers have, or

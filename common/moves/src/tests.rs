@@ -176,6 +176,22 @@ fn a_tiered_replica_needs_room_for_its_whole_copy_until_it_is_complete() {
 }
 
 #[test]
+fn a_replica_that_waits_for_evictions_keeps_its_room_from_smaller_ones() {
+    let mut site = Site::new("aa", &[&[1], &[1], &[1]]);
+    site.broker(2).disks[0].free_bytes = 22 * GB;
+    let (broker, evictable_bytes) = (BrokerId(1), GB);
+    let log = MeasuredLog { broker, disk: 0, bytes: GB, evictable_bytes, files: 8 };
+    site.survey.partitions[0].logs = vec![log];
+    site.survey.partitions[2].bytes = Some(GB / 2);
+    assert_eq!(site.drain(1), Ok(None));
+    for _ in 0..2 {
+        let round = site.round();
+        assert_eq!(Vec::from_iter(round.plans.moves.iter().map(|moved| moved.partition.1)), [0]);
+        assert!(round.progress[&Goal::Drain(BrokerId(1))].obstacles.is_empty());
+    }
+}
+
+#[test]
 fn a_replica_needs_room_for_its_files() {
     let drain = |inodes_used_percent, files| {
         let mut site = Site::new("aa", &[&[1]]);

@@ -105,12 +105,11 @@ impl<'a> Run<'a> {
     fn event(&mut self) -> anyhow::Result<()> {
         let id = self.any_broker();
         let broker = &mut self.cluster.brokers[index(id)];
+        let was_up = broker.is_up;
         match self.rng.u8(..24) {
             0 | 1 => {
                 broker.is_up = false;
-                // That may also change whether most brokers have the listener.
-                let brokers = &self.cluster.brokers;
-                self.started.retain(|to, _| *to != id && brokers[index(*to)].has_listener);
+                self.started.remove(&id);
             }
             2 | 3 => {
                 let volume = self.rng.choice(&mut broker.volumes).context("no disk")?;
@@ -130,6 +129,11 @@ impl<'a> Run<'a> {
                 self.started.clear();
             }
             _ => broker.is_up = true,
+        }
+        let brokers = &self.cluster.brokers;
+        // That may also change whether most brokers have the listener.
+        if brokers[index(id)].is_up != was_up {
+            self.started.retain(|to, _| brokers[index(*to)].has_listener);
         }
         Ok(())
     }
