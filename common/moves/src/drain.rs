@@ -185,14 +185,13 @@ pub(crate) fn enqueue<'a>(
                     .losing_rack
                     .extend((is_shared(to) && !is_shared(from)).then_some(partition));
                 staying.push(to);
+                if ceiling.follows_evictions {
+                    remainder.obstacles.add(Obstacle::Evictions(to), partition);
+                    continue;
+                }
                 present.retain(|id| *id != from);
                 present.push(to);
-                let planned = ReadyMove { goal, partition, from, to, disk };
-                if ceiling.follows_evictions {
-                    queue.take(planned);
-                } else {
-                    queue.offer(planned);
-                }
+                queue.offer(ReadyMove { goal, partition, from, to, disk });
             }
         }
     }
@@ -274,7 +273,6 @@ impl Drains<'_> {
         for ceiling in [ceiling, Ceiling { follows_evictions: true, ..ceiling }] {
             let best = (candidates.iter())
                 .filter(|(_, load)| load.broker.takes_replicas() && fits(load, ceiling))
-                .filter(|(_, load)| !(ceiling.follows_evictions && load.has_stall))
                 .filter(|(id, _)| lacked(id).is_none())
                 .min_by_key(|(id, load)| {
                     let shares_rack = (is_in(load, &used), is_in(load, &used_now));

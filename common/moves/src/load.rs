@@ -32,11 +32,6 @@ struct Incoming {
 }
 
 impl Incoming {
-    fn add_move(&mut self, needed: i64, partition: &SurveyedPartition) {
-        self.bytes += needed;
-        self.evictable_bytes += partition.evictable_bytes().min(needed);
-    }
-
     fn counted(self, ceiling: Ceiling) -> i64 {
         self.bytes - if ceiling.follows_evictions { self.evictable_bytes } else { 0 }
     }
@@ -127,10 +122,9 @@ impl<'a> Loads<'a> {
                     .or_else(|| load.roomiest(ceiling).map(|(index, _)| index));
                 let mut disks = load.broker.disks.iter().zip(&mut load.incoming);
                 if let Some((disk, incoming)) = disk.and_then(|index| disks.nth(index)) {
-                    let needed = partition.room_needed_on(id, disk).max(unmeasured);
-                    match moved {
-                        Some(_) => incoming.add_move(needed, partition),
-                        None => incoming.bytes += needed,
+                    incoming.bytes += partition.room_needed_on(id, disk).max(unmeasured);
+                    if moved.is_some() {
+                        incoming.evictable_bytes += partition.missing_evictable_on(id);
                     }
                 }
             }
@@ -160,7 +154,12 @@ impl<'a> Loads<'a> {
         let load = self.brokers.get_mut(&broker)?;
         let place = load.place_for(partition, ceiling)?;
         load.replicas += 1;
-        load.incoming.get_mut(place.disk)?.add_move(place.needed, partition);
+        let incoming = load.incoming.get_mut(place.disk)?;
+        incoming.bytes += place.needed;
+        // Nothing should wait for a move that may never start.
+        if partition.is_writable && !partition.is_reassigning() {
+            incoming.evictable_bytes += partition.missing_evictable_on(broker);
+        }
         load.broker.disks.get(place.disk)
     }
 
@@ -194,9 +193,8 @@ impl<'a> Loads<'a> {
         let ceiling = Ceiling { percent: self.ceiling.percent + OVERRUN_PERCENT, ..self.ceiling };
         let is_overrun = disk.is_measured() && disk.room(incoming.bytes, ceiling) < 0;
         if is_overrun {
-            let needed = partition.room_needed_on(moved.to, disk);
-            incoming.bytes -= needed;
-            incoming.evictable_bytes -= partition.evictable_bytes().min(needed);
+            incoming.bytes -= partition.room_needed_on(moved.to, disk);
+            incoming.evictable_bytes -= partition.missing_evictable_on(moved.to);
         }
         is_overrun
     }

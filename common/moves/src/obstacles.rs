@@ -28,6 +28,8 @@ pub(crate) enum Obstacle {
     /// That broker, and what it lacks.
     CannotServe(BrokerId, String),
     NoRoom,
+    /// This broker has room once the earlier copies of tiered replicas are complete.
+    Evictions(BrokerId),
     /// Somebody else has started a reassignment.
     Reassigning,
     Stalled(BrokerId),
@@ -44,6 +46,10 @@ pub(crate) enum Obstacle {
 }
 
 impl Obstacle {
+    fn passes_by_itself(&self) -> bool {
+        matches!(self, Self::Evictions(_) | Self::Reassigning)
+    }
+
     fn is_damage(&self) -> bool {
         matches!(self, Self::Flawed | Self::NoLeader | Self::Unmeasured)
     }
@@ -77,13 +83,12 @@ impl<'a> Obstacles<'a> {
 
     /// Fails with the first obstacle that does not pass by itself.
     pub(crate) fn check(&self, loads: &Loads<'_>) -> Result<(), String> {
-        self.first(loads, |found| *found != Obstacle::Reassigning).map_or(Ok(()), Err)
+        self.first(loads, |found| !found.passes_by_itself()).map_or(Ok(()), Err)
     }
 
     /// The same, without those that lie in single partitions. Other partitions can move meanwhile.
     pub(crate) fn check_brokers(&self, loads: &Loads<'_>) -> Result<(), String> {
-        let is_of_brokers =
-            |found: &Obstacle| *found != Obstacle::Reassigning && !found.is_damage();
+        let is_of_brokers = |found: &Obstacle| !found.passes_by_itself() && !found.is_damage();
         self.first(loads, is_of_brokers).map_or(Ok(()), Err)
     }
 
@@ -163,6 +168,10 @@ impl<'a> Obstacles<'a> {
                 count_of(held.len(), "replica"),
                 size_text(held.iter().filter_map(|partition| partition.bytes).sum::<i64>() as f64),
                 loads.figures(&Vec::from_iter(self.full.iter().copied())),
+            ),
+            Obstacle::Evictions(id) => format!(
+                "broker {id} has room for {names} once its earlier copies of tiered replicas are \
+                 complete"
             ),
             Obstacle::Unfinished => {
                 format!(

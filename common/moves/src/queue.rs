@@ -85,16 +85,9 @@ impl<'a> Queue<'a> {
 
     /// Adds a move that has room, unless its partition cannot move now.
     pub(crate) fn offer(&mut self, offered: ReadyMove<'a>) {
-        if self.take(offered) {
-            self.ready.push(offered);
-        }
-    }
-
-    /// Keeps other moves from the partition. Returns false if it cannot move now.
-    pub(crate) fn take(&mut self, planned: ReadyMove<'a>) -> bool {
-        let ReadyMove { goal, partition, from, .. } = planned;
+        let ReadyMove { goal, partition, from, .. } = offered;
         if self.is_taken(partition) && partition.leader.is_some() {
-            return false;
+            return;
         }
         // A reassignment to a broker that has died never ends, so an operator's drain redirects it.
         let redirects = !goal.is_healing()
@@ -102,13 +95,10 @@ impl<'a> Queue<'a> {
             && !partition.complete.contains(&from);
         match obstacle_of(partition).filter(|found| !(redirects && *found == Obstacle::Reassigning))
         {
-            Some(obstacle) => {
-                self.of(goal).obstacles.add(obstacle, partition);
-                false
-            }
+            Some(obstacle) => self.of(goal).obstacles.add(obstacle, partition),
             None => {
                 self.taken.insert(partition.key);
-                true
+                self.ready.push(offered);
             }
         }
     }

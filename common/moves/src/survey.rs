@@ -207,10 +207,12 @@ impl SurveyedPartition {
         self.missing_on(broker).max((files.unwrap_or(0) - copied) * disk.bytes_per_inode)
     }
 
-    /// The bytes that a new replica can evict once it is complete.
-    pub(crate) fn evictable_bytes(&self) -> i64 {
+    /// The part of the missing bytes that a new replica can evict once it is complete.
+    pub(crate) fn missing_evictable_on(&self, broker: BrokerId) -> i64 {
         let complete = self.logs.iter().filter(|log| self.complete.contains(&log.broker));
-        complete.map(|log| log.evictable_bytes).min().unwrap_or(0)
+        let all = complete.map(|log| log.evictable_bytes).min().unwrap_or(0);
+        let copied = self.copy_on(broker).map_or(0, |copy| copy.evictable_bytes);
+        (all - copied).clamp(0, self.missing_on(broker))
     }
 }
 

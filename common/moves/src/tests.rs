@@ -175,20 +175,59 @@ fn a_tiered_replica_needs_room_for_its_whole_copy_until_it_is_complete() {
     assert_eq!(site.next_replicas().len(), 1, "one at a time");
 }
 
+/// The log of a partition on broker 1, of which the bucket has this much.
+fn uploaded(evictable_bytes: i64) -> Vec<MeasuredLog> {
+    vec![MeasuredLog { broker: BrokerId(1), disk: 0, bytes: GB, evictable_bytes, files: 8 }]
+}
+
 #[test]
-fn a_replica_that_waits_for_evictions_keeps_its_room_from_smaller_ones() {
+fn a_replica_that_waits_for_evictions_keeps_its_room_from_smaller_ones_also_during_a_stall() {
     let mut site = Site::new("aa", &[&[1], &[1], &[1]]);
     site.broker(2).disks[0].free_bytes = 22 * GB;
-    let (broker, evictable_bytes) = (BrokerId(1), GB);
-    let log = MeasuredLog { broker, disk: 0, bytes: GB, evictable_bytes, files: 8 };
-    site.survey.partitions[0].logs = vec![log];
+    site.survey.partitions[0].logs = uploaded(GB);
     site.survey.partitions[2].bytes = Some(GB / 2);
     assert_eq!(site.drain(1), Ok(None));
-    for _ in 0..2 {
+    for minute in 0..4 {
+        site.stalls.observe(&site.survey, &site.plans.moves, minute * STALL_MS);
         let round = site.round();
         assert_eq!(Vec::from_iter(round.plans.moves.iter().map(|moved| moved.partition.1)), [0]);
-        assert!(round.progress[&Goal::Drain(BrokerId(1))].obstacles.is_empty());
+        let obstacles = &round.progress[&Goal::Drain(BrokerId(1))].obstacles;
+        assert!(obstacles[0].starts_with("broker 2 has room for t-1, t-2 once"), "{obstacles:?}");
     }
+}
+
+#[test]
+fn segments_that_are_copied_already_are_not_counted_as_room_twice() {
+    let mut site = Site::new("aaa", &[&[1], &[3]]);
+    site.broker(3).is_cordoned = true;
+    site.broker(2).disks[0].free_bytes = 21 * GB + GB / 2;
+    site.survey.partitions[0].logs = uploaded(GB / 2);
+    site.drain(1).unwrap();
+    site.round();
+    let copy = MeasuredLog { broker: BrokerId(2), bytes: GB / 2, ..uploaded(GB / 2)[0] };
+    site.survey.partitions[0].logs.push(copy);
+    assert!(site.drain(3).unwrap_err().starts_with("there is no room for 1 replica"));
+}
+
+#[test]
+fn nothing_waits_for_the_evictions_of_a_replica_that_cannot_move() {
+    let mut site = Site::new("aa", &[&[1], &[1]]);
+    site.broker(2).disks[0].free_bytes = 22 * GB;
+    site.survey.partitions[0].logs = uploaded(GB);
+    site.drain(1).unwrap();
+    site.survey.partitions[0].is_writable = false;
+    let obstacles = &site.round().progress[&Goal::Drain(BrokerId(1))].obstacles;
+    assert!(obstacles[1].starts_with("there is no room for 1 replica"), "{obstacles:?}");
+}
+
+#[test]
+fn a_replica_that_waits_for_evictions_does_not_hold_up_another_of_its_partition() {
+    let mut site = Site::new("abab", &[&[1, 4], &[1, 2]]);
+    site.broker(3).disks[0].free_bytes = 22 * GB;
+    site.survey.partitions[0].logs = uploaded(GB);
+    site.drain(1).unwrap();
+    site.drain(2).unwrap();
+    assert_eq!(site.next_replicas(), [ids(&[3, 4]), ids(&[1, 4])]);
 }
 
 #[test]
