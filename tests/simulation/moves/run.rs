@@ -260,6 +260,13 @@ impl<'a> Run<'a> {
         ensure!(round.plans.moves.len() <= MOVES_MAX, "too many moves at a time");
         ensure!(self.has_faults || round.reverted.is_empty(), "reverted: {:?}", round.reverted);
         self.totals.reverted += round.reverted.len();
+        // A replacement cancels a balancing for good, and may then choose the same broker.
+        let is_balancing = round.plans.running_for(Goal::Balance).is_some();
+        for (moved, _) in &round.reverted {
+            if moved.goal == Goal::Balance && !is_balancing {
+                self.started.entry(moved.to).or_default().remove(&moved.partition);
+            }
+        }
         let partitions = &mut self.cluster.partitions;
         for (key, replicas) in &round.reassignments {
             partitions.get_mut(key).context("no such partition")?.reassign(replicas)?;
