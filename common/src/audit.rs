@@ -200,11 +200,11 @@ fn open(path: &Path) -> io::Result<File> {
 /// Whether the file ends within a line, as after a write to a full disk or a power cut.
 fn is_torn(path: &Path) -> io::Result<bool> {
     let metadata = std::fs::metadata(path)?;
-    let mut last = [b'\n'];
+    let mut last = *b"\n";
     if metadata.is_file() && metadata.len() > 0 {
         File::open(path)?.read_exact_at(&mut last, metadata.len() - 1)?;
     }
-    Ok(last != [b'\n'])
+    Ok(last != *b"\n")
 }
 
 struct Writer {

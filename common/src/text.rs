@@ -43,8 +43,8 @@ pub fn read_text(path: impl AsRef<Path>) -> io::Result<String> {
 /// Decodes a text and drops its byte order mark. Bytes that are not UTF-8 are read as Latin-1.
 pub fn decode(bytes: Vec<u8>) -> String {
     if let Some(order) = ByteOrder::marked(&bytes) {
-        let pairs = bytes.chunks_exact(2).skip(1);
-        let units = pairs.map(|pair| order.unit([pair[0], pair[1]]));
+        let pairs = bytes.as_chunks().0.iter().skip(1);
+        let units = pairs.map(|pair| order.unit(*pair));
         let chars = char::decode_utf16(units);
         return chars.map(|c| c.unwrap_or(char::REPLACEMENT_CHARACTER)).collect();
     }
@@ -132,7 +132,7 @@ impl<R: Read> TextStream<R> {
             if whole == 0 && count > 0 {
                 continue;
             }
-            let units = encoded[..whole].chunks_exact(2).map(|pair| order.unit([pair[0], pair[1]]));
+            let units = encoded[..whole].as_chunks().0.iter().map(|pair| order.unit(*pair));
             let chars = char::decode_utf16(units);
             let text: String = chars.map(|c| c.unwrap_or(char::REPLACEMENT_CHARACTER)).collect();
             self.waiting = encoded.split_off(whole);

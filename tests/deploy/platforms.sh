@@ -2,35 +2,14 @@
 # Ottla on other platforms than this one.
 # usage: platforms.sh macos [FLAG…]   checks that the programs compile for Apple silicon; the flags go to cargo check
 #        platforms.sh arm             builds ottla for ARM Linux, and produces and consumes with kcat under qemu
-#        platforms.sh oldest          checks that all code compiles with the rust-version of Cargo.toml; needs micromamba
-# Needs Rust's library for the target, or micromamba to install one. arm installs its other tools with apt-get.
+# Needs Rust's library for the target, or rustup to install one. arm installs its other tools with apt-get.
 set -euo pipefail
 . "$(dirname "$0")/../harness/suite.sh"
 cd "$top"
 export CARGO_TARGET_DIR=$SUITES_DIR/platforms/target
-rust_version=1.94.0
-
-install_rust() { # VERSION TARGET
-    local folder=$SUITES_DIR/platforms/rust-$1-$2 host
-    host=$(rustc --print host-tuple)
-    [ -d "$folder/lib/rustlib/$2" ] || micromamba create -qy -p "$folder" -c conda-forge --no-deps \
-        "rust=$1" "rust-std-$host=$1" "rust-std-$2=$1" >/dev/null
-    export PATH=$folder/bin:$PATH
-}
 
 use_rust_for() { # TARGET
-    [ ! -d "$(rustc --print target-libdir --target "$1")" ] || return 0
-    command -v micromamba >/dev/null || { echo "Rust has no library for $1: run rustup target add $1" >&2; exit 1; }
-    install_rust $rust_version "$1"
-}
-
-oldest() {
-    local version
-    version=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
-    install_rust "$version" "$(rustc --print host-tuple)"
-    rustc --version | grep -F "rustc $version."
-    cargo check --quiet --locked --workspace --all-targets --features ottla/s3,ottla/json-payloads
-    echo "compiles with Rust $version"
+    [ -d "$(rustc --print target-libdir --target "$1")" ] || rustup target add "$1"
 }
 
 macos() { # FLAG...
@@ -67,6 +46,6 @@ arm() {
 }
 
 case "${1:-}" in
-macos | arm | oldest) "$@" ;;
-*) sed -n '2,6s/^# //p' "$0" >&2 && exit 2 ;;
+macos | arm) "$@" ;;
+*) sed -n '2,5s/^# //p' "$0" >&2 && exit 2 ;;
 esac

@@ -3,3 +3,5 @@
 //! `cargo test --workspace` reuses everything. `tests/tidy.rs` checks that none is missing.
 //!
 //! Builds that name a package, such as `cargo build --release -p ottla`, do not get them.
+
+use {regex_syntax as _, tokio as _, tracing_subscriber as _};

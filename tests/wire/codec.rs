@@ -86,6 +86,7 @@ macro_rules! decode_record_by_name {
 ottla_protocol::for_each_record!(decode_record_by_name);
 
 /// A message that the other implementation decoded.
+#[expect(clippy::large_enum_variant, reason = "there is one at a time")]
 pub(crate) enum Theirs {
     Request(RequestKind),
     Response(ResponseKind),

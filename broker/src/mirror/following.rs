@@ -62,7 +62,7 @@ pub(super) async fn wanted(link: &Link, names: &[KafkaString]) -> Vec<Arc<str>> 
 
 pub(super) async fn run(link: Arc<Link>) {
     let mut is_wanted = true;
-    for count in 0_u64.. {
+    for count in 0..=u64::MAX {
         let (started_at, is_slow) = (Some(Instant::now()), is_wanted || count % SLOW_POLLS == 0);
         let is_complete = poll(&link, is_slow).await.is_some();
         if is_slow || !is_complete {

@@ -31,6 +31,7 @@ mod reader;
 mod reading;
 pub(crate) mod replica;
 mod role;
+mod role_lock;
 mod route;
 mod transitions;
 mod writing;
@@ -45,8 +46,8 @@ use ottla_bucket::rules::LocalLog;
 use ottla_common::types::{BrokerEpoch, BrokerId, TopicId, TopicPartition, Zxid};
 use ottla_storage::log::Log;
 use ottla_storage::log_manager::LogManager;
-use parking_lot::RwLock;
 
+use self::role_lock::RoleLock;
 use super::rules::leadership::succession::{LeadershipStatus, Successor};
 use super::rules::settings::PartitionSettings;
 use super::unified_log::UnifiedLog;
@@ -89,7 +90,7 @@ pub struct Shared {
 
 pub struct Partition {
     topic_czxid: AtomicI64,
-    role: RwLock<Role>,
+    role: RoleLock<Role>,
     replica: Replica,
 }
 
@@ -112,7 +113,7 @@ impl Partition {
         let role = Role::without_leader(-1, Intake::Own);
         let partition = Arc::new(Self {
             topic_czxid: AtomicI64::new(topic_czxid.0),
-            role: RwLock::new(role),
+            role: RoleLock::new(role),
             replica: Replica::new(log, shared, settings),
         });
         partition.listen_to(&partition.log().local());

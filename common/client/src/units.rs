@@ -109,7 +109,7 @@ fn time_in(text: &str, now_ms: i64, zone: fn() -> Result<TimeZone, String>) -> R
         Some(now_ms)
     } else if text == "today" || text == "yesterday" {
         let zone = zone()?;
-        let now = Timestamp::from_millisecond(now_ms).map(|now| now.to_zoned(zone));
+        let now = Timestamp::from_millisecond(now_ms).map(|now| now.to_zoned_datetime(zone));
         let day = now.and_then(|now| if text == "today" { Ok(now) } else { now.yesterday() });
         day.and_then(|day| day.start_of_day()).ok().map(|day| day.timestamp().as_millisecond())
     } else if let Some(number) = text.strip_prefix('@') {
@@ -121,7 +121,7 @@ fn time_in(text: &str, now_ms: i64, zone: fn() -> Result<TimeZone, String>) -> R
     } else if let Ok(time) = text.parse::<Timestamp>() {
         Some(time.as_millisecond())
     } else if let Ok(local) = text.parse::<DateTime>() {
-        local.to_zoned(zone()?).ok().map(|time| time.timestamp().as_millisecond())
+        local.to_zoned_datetime(zone()?).ok().map(|time| time.timestamp().as_millisecond())
     } else {
         None
     };

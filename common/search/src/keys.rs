@@ -13,7 +13,7 @@ use crate::json;
 /// the schema ID, which a search does not know.
 pub fn hashes(key: &[u8]) -> impl Iterator<Item = u64> {
     let payload = payload(key);
-    let whole = Some(key).filter(|_| payload.is_none() || key.len() == LONG_BYTES);
+    let whole = (payload.is_none() || key.len() == LONG_BYTES).then_some(key);
     whole.into_iter().chain(payload).map(xxh3_64)
 }
 

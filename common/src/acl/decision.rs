@@ -233,7 +233,7 @@ fn entries_of_type<'a>(
 
 fn entries_of<'a>(sorted: &'a [AclEntry], kind: &str, name: &str) -> &'a [AclEntry] {
     let order = |entry: &AclEntry| {
-        entry.principal.bytes().cmp(kind.bytes().chain([b':']).chain(name.bytes()))
+        entry.principal.bytes().cmp(kind.bytes().chain(*b":").chain(name.bytes()))
     };
     let from = &sorted[sorted.partition_point(|entry| order(entry).is_lt())..];
     &from[..from.partition_point(|entry| order(entry).is_eq())]

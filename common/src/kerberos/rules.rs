@@ -146,7 +146,7 @@ impl NameRules {
 impl Rewrite {
     /// Tries a principal in two realms that nobody has.
     fn drops_any_realm(&self) -> bool {
-        let host = Some("host").filter(|_| self.parts > 1);
+        let host = (self.parts > 1).then_some("host");
         let [one, other] = ["ONE.INVALID", "OTHER.INVALID"]
             .map(|realm| self.apply(KerberosName { first: "admin", host, realm }).ok().flatten());
         one.is_some() && one == other

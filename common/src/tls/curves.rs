@@ -7,7 +7,6 @@ use std::sync::{Arc, LazyLock};
 use p521::ecdsa::signature::hazmat::{PrehashSigner, PrehashVerifier};
 use ring::digest::{self, SHA256, SHA384, SHA512};
 use tokio_rustls::rustls::crypto::WebPkiSupportedAlgorithms;
-use tokio_rustls::rustls::crypto::ring::default_provider;
 use tokio_rustls::rustls::pki_types::{
     AlgorithmIdentifier, InvalidSignature, PrivateKeyDer, SignatureVerificationAlgorithm,
     SubjectPublicKeyInfoDer, alg_id,
@@ -16,6 +15,7 @@ use tokio_rustls::rustls::sign::{Signer, SigningKey, public_key_to_spki};
 use tokio_rustls::rustls::{Error, SignatureAlgorithm, SignatureScheme};
 
 use super::der::{BIT_STRING, INTEGER, OCTET_STRING, SEQUENCE, element, encoded};
+use super::protocols::ring_provider;
 
 type Algorithm = &'static dyn SignatureVerificationAlgorithm;
 
@@ -31,7 +31,7 @@ static P521_SHA512: Ecdsa = Ecdsa(Curve::P521, Hash::Sha512);
 
 /// The signatures that certificates and handshakes may have.
 pub(super) static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(|| {
-    let of_ring = default_provider().signature_verification_algorithms;
+    let of_ring = ring_provider().signature_verification_algorithms;
     let ours: [Algorithm; 5] =
         [&P256_SHA512, &P384_SHA512, &P521_SHA256, &P521_SHA384, &P521_SHA512];
     // TLS 1.3 uses the first algorithm of a scheme. In TLS 1.2 a scheme fixes only the hash.

@@ -37,7 +37,7 @@ impl TlsProtocols {
     }
 
     pub(super) fn provider(&self) -> Result<Arc<CryptoProvider>, TlsError> {
-        let mut provider = ring::default_provider();
+        let mut provider = ring_provider();
         let versions = self.versions()?;
         provider.cipher_suites.retain(|suite| versions.contains(&suite.version()));
         if self.cipher_suites.is_empty() {
@@ -53,6 +53,11 @@ impl TlsProtocols {
         }
         Ok(Arc::new(provider))
     }
+}
+
+#[expect(deprecated, reason = "it lacks post-quantum key exchange, but is quick to build")]
+pub(super) fn ring_provider() -> CryptoProvider {
+    ring::default_provider()
 }
 
 /// The standard name of a suite. rustls spells those of TLS 1.3 with the prefix `TLS13_`.

@@ -231,7 +231,7 @@ impl Counters {
         let shown = latency_ms.saturating_add(1);
         let _ = self
             .latency_min_ms
-            .fetch_update(Relaxed, Relaxed, |least| (least == 0 || shown < least).then_some(shown));
+            .try_update(Relaxed, Relaxed, |least| (least == 0 || shown < least).then_some(shown));
     }
 
     fn get(&self) -> Counts {

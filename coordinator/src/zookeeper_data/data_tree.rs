@@ -257,10 +257,10 @@ pub(crate) fn password_of(session_id: i64) -> [u8; 16] {
     const MASK: u64 = (1 << 48) - 1;
     let mut state = ((session_id ^ PASSWORD_SEED).cast_unsigned() ^ MULTIPLIER) & MASK;
     let mut password = [0; 16];
-    for chunk in password.chunks_exact_mut(4) {
+    for chunk in password.as_chunks_mut().0 {
         state = state.wrapping_mul(MULTIPLIER).wrapping_add(0xb) & MASK;
         let [_, _, low @ .., _, _] = state.to_le_bytes();
-        chunk.copy_from_slice(&low);
+        *chunk = low;
     }
     password
 }

@@ -108,7 +108,7 @@ fn parse(text: &str) -> Result<Vec<Row>, String> {
         }
         let columns = *columns.get_or_insert_with(|| {
             let margin = fields.iter().take_while(|field| field.is_empty()).count();
-            let group = Some(margin).filter(|_| fields.len() > margin + 3);
+            let group = (fields.len() > margin + 3).then_some(margin);
             let topic = margin + usize::from(group.is_some());
             Columns { group, topic, partition: topic + 1, offset: topic + 2, count: topic + 3 }
         });

@@ -15,7 +15,7 @@ mod topics;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use maud::{Markup, html};
+use maud::{Html, html};
 use ottla_common::http::Method;
 
 use crate::failure::{Failure, FailureKind, Outcome};
@@ -93,7 +93,7 @@ pub(crate) async fn step(visit: &Visit, kind: &str) -> Outcome<Step> {
         form #change method="post" action=(visit.request.target) {
             input type="hidden" name="token" value=(visit.token);
             div.card {
-                (form.fields)
+                (ui::joined(&form.fields))
                 @if let Some(failure) = &refusal {
                     div role="alert" { (ui::note(Tone::Bad, &failure.message)) }
                 }
@@ -129,7 +129,7 @@ async fn apply(visit: &Visit, form: &Form, plan: Outcome<Plan>) -> Outcome<Strin
     Ok(links::with(&done.next, &[("done", &number)]))
 }
 
-fn preview(plan: Result<&Plan, &Failure>) -> Markup {
+fn preview(plan: Result<&Plan, &Failure>) -> Html {
     let plan = match plan {
         Ok(plan) => plan,
         Err(failure) => {

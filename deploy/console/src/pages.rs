@@ -76,7 +76,7 @@ fn no_page() -> Failure {
 }
 
 /// The tabs of a page, each a label and the last part of its path. Fails if `current` is none.
-fn tabs(base: &str, tabs: &[(&str, &str)], current: &str) -> Outcome<maud::Markup> {
+fn tabs(base: &str, tabs: &[(&str, &str)], current: &str) -> Outcome<maud::Html> {
     let index = tabs.iter().position(|(_, name)| *name == current).ok_or_else(no_page)?;
     let url = |name: &str| if name.is_empty() { base.to_owned() } else { format!("{base}/{name}") };
     let tabs: Vec<(&str, String)> = tabs.iter().map(|(label, name)| (*label, url(name))).collect();

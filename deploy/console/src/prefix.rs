@@ -100,7 +100,7 @@ mod tests {
         let prefix = Prefix::of(&request("/", "/a/b/")).unwrap();
         let page = html! { a href="/topics" { " href=\"/x\"" } a href="#main" {} };
         let expected = "<a href=\"/a/b/topics\"> href=&quot;/x&quot;</a><a href=\"#main\"></a>";
-        assert_eq!(prefix.add_to_markup(page.0), expected);
+        assert_eq!(prefix.add_to_markup(page.into_string()), expected);
         for wrong in ["//a.invalid", "a", "/a\"b", "/a/../b", "https://a.invalid"] {
             assert!(Prefix::of(&request("/", wrong)).is_err(), "{wrong}");
         }

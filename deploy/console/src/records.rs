@@ -7,7 +7,7 @@ pub(crate) mod query;
 pub(crate) mod stream;
 
 use bytes::Bytes;
-use maud::{Markup, html};
+use maud::{Html, html};
 use ottla_operations::registry::{Decoded, Decoder, Part};
 use ottla_operations::search::Hit;
 use ottla_protocol::records::Record;
@@ -99,7 +99,7 @@ impl Content {
     }
 
     /// On one line, cut short.
-    pub(crate) fn line(&self, words: &[&str]) -> Markup {
+    pub(crate) fn line(&self, words: &[&str]) -> Html {
         match self {
             Self::Null => html! { i.faint { "null" } },
             Self::Text(bytes) if bytes.is_empty() => html! { i.faint { "empty" } },
@@ -123,7 +123,7 @@ pub(crate) fn start_of(text: &str, bytes: usize) -> &str {
 }
 
 /// The start of a text, or the part around the first hit if that lies further on.
-fn excerpt(text: &str, is_json: bool, words: &[&str]) -> Markup {
+fn excerpt(text: &str, is_json: bool, words: &[&str]) -> Html {
     let mut from = 0;
     if !words.is_empty() {
         let lower = start_of(text, SHOWN_BYTES_MAX).to_ascii_lowercase();
@@ -148,7 +148,7 @@ pub(crate) fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().join(" ")
 }
 
-fn hex_line(bytes: &[u8]) -> Markup {
+fn hex_line(bytes: &[u8]) -> Html {
     let shown = &bytes[..bytes.len().min(ROW_HEX_BYTES_MAX)];
     html! { span.faint { (hex(shown)) @if shown.len() < bytes.len() { " …" } } }
 }
@@ -165,7 +165,7 @@ pub(crate) async fn row(
     topic: &str,
     hit: &Hit,
     words: &[&str],
-) -> Markup {
+) -> Html {
     let Hit { partition, record } = hit;
     let key = Content::chosen(visit, decoder, topic, record, Part::Key).await;
     let value = Content::chosen(visit, decoder, topic, record, Part::Value).await;
@@ -194,12 +194,12 @@ mod tests {
     use super::*;
 
     fn line(bytes: &[u8], words: &[&str]) -> String {
-        Content::plain(Some(&Bytes::copy_from_slice(bytes))).line(words).0
+        Content::plain(Some(&Bytes::copy_from_slice(bytes))).line(words).into_string()
     }
 
     #[test]
     fn null_empty_and_binary_look_different() {
-        assert!(Content::plain(None).line(&[]).0.contains("null"));
+        assert!(Content::plain(None).line(&[]).into_string().contains("null"));
         assert!(line(b"", &[]).contains("empty"));
         assert!(line(&[0, 0, 0, 7], &[]).contains("00 00 00 07"));
     }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use maud::{Markup, html};
+use maud::{Html, html};
 use ottla_common::config::Secret;
 use ottla_common::coordination::protocol::DigestCredential;
 use ottla_common::http::{Handler, HttpRequest, HttpResponse, Method, Parameters, StatusCode};
@@ -85,8 +85,8 @@ fn redirect(target: &str) -> HttpResponse {
     HttpResponse::text(StatusCode::SEE_OTHER, "").with_header("location", links::own(target))
 }
 
-fn markup(status: StatusCode, markup: Markup) -> HttpResponse {
-    HttpResponse::new(status, HTML, markup.0)
+fn markup(status: StatusCode, markup: Html) -> HttpResponse {
+    HttpResponse::new(status, HTML, markup.into_string())
 }
 
 /// A page that says that something else is unavailable is itself a success, and keeps refreshing.

@@ -5,7 +5,7 @@ mod attempts;
 
 use std::sync::Arc;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ottla_common::clock::{monotonic_ms, wall_time_ms};
 use ottla_common::http::{HttpRequest, HttpResponse, StatusCode};
 use ottla_common::jwt;
@@ -128,7 +128,7 @@ impl SignOnPages {
         self.login_page(status, next, notes)
     }
 
-    fn login_page(&self, status: StatusCode, next: &str, notes: Markup) -> HttpResponse {
+    fn login_page(&self, status: StatusCode, next: &str, notes: Html) -> HttpResponse {
         let issuer = self.provider.issuer();
         let body = html! {
             h1 { "Sign in" }
@@ -201,9 +201,9 @@ fn redirect_uri(request: &HttpRequest) -> String {
     format!("{scheme}://{host}{}/login/callback", prefix.as_str())
 }
 
-fn card(status: StatusCode, title: &str, content: Markup) -> HttpResponse {
+fn card(status: StatusCode, title: &str, content: Html) -> HttpResponse {
     let body = html! { main.login { div.brand { (frame::brand()) } div.card { (content) } } };
-    HttpResponse::new(status, HTML, frame::document(title, body).0)
+    HttpResponse::new(status, HTML, frame::document(title, body).into_string())
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ pub(crate) mod json;
 pub(crate) mod listing;
 pub(crate) mod plot;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ottla_common::text::printable;
 use ottla_operations::why::Subject;
 
@@ -40,16 +40,20 @@ impl Tone {
     }
 }
 
-pub(crate) fn status(tone: Tone, word: &str) -> Markup {
+pub(crate) fn joined(pieces: &[Html]) -> Html {
+    html! { @for piece in pieces { (piece) } }
+}
+
+pub(crate) fn status(tone: Tone, word: &str) -> Html {
     html! { span.status.(tone.class()) { (printable(word)) } }
 }
 
-pub(crate) fn tag(word: &str) -> Markup {
+pub(crate) fn tag(word: &str) -> Html {
     html! { span.tag { (text::shortened(word, NAME_CHARACTERS_MAX)) } }
 }
 
 /// A name that someone else has chosen.
-pub(crate) fn name(name: &str) -> Markup {
+pub(crate) fn name(name: &str) -> Html {
     let short = text::shortened(name, NAME_CHARACTERS_MAX);
     html! {
         @if name.is_empty() { i.faint { "empty" } }
@@ -63,15 +67,15 @@ pub(crate) fn message(message: &str) -> String {
     text::shortened(message, MESSAGE_CHARACTERS_MAX)
 }
 
-pub(crate) fn link(href: &str, label: &str) -> Markup {
+pub(crate) fn link(href: &str, label: &str) -> Html {
     html! { a.name href=(href) { (name(label)) } }
 }
 
-pub(crate) fn unknown() -> Markup {
+pub(crate) fn unknown() -> Html {
     html! { span.faint { "–" } }
 }
 
-pub(crate) fn number(number: Option<i64>) -> Markup {
+pub(crate) fn number(number: Option<i64>) -> Html {
     match number {
         None => unknown(),
         Some(0) => html! { span.faint { "0" } },
@@ -79,7 +83,7 @@ pub(crate) fn number(number: Option<i64>) -> Markup {
     }
 }
 
-pub(crate) fn amount(value: Option<f64>, format: fn(f64) -> String) -> Markup {
+pub(crate) fn amount(value: Option<f64>, format: fn(f64) -> String) -> Html {
     match value {
         None => unknown(),
         Some(0.0) => html! { span.faint { (format(0.0)) } },
@@ -87,19 +91,19 @@ pub(crate) fn amount(value: Option<f64>, format: fn(f64) -> String) -> Markup {
     }
 }
 
-pub(crate) fn size(bytes: Option<i64>) -> Markup {
+pub(crate) fn size(bytes: Option<i64>) -> Html {
     amount(bytes.map(|bytes| bytes as f64), text::size)
 }
 
 /// A time in UTC, which the script turns into local time. `style` is `clock`, `date` or `exact`.
-pub(crate) fn time(ms: i64, style: &str) -> Markup {
+pub(crate) fn time(ms: i64, style: &str) -> Html {
     let Some(utc) = text::utc(ms).filter(|_| ms >= 0) else { return unknown() };
     let shown = if style == "clock" { utc.get(11..19).unwrap_or(&utc) } else { &utc };
     html! { time datetime=(utc) data-style=(style) { (shown) } }
 }
 
 /// A share from 0 to 1 as a bar. SVG, because the security policy forbids inline styles.
-pub(crate) fn meter(share: f64, tone: Tone) -> Markup {
+pub(crate) fn meter(share: f64, tone: Tone) -> Html {
     html! {
         svg.meter.(tone.class()) aria-hidden="true" {
             rect width=(format!("{:.1}%", share.clamp(0.0, 1.0) * 100.0)) height="100%" rx="3" {}
@@ -107,21 +111,21 @@ pub(crate) fn meter(share: f64, tone: Tone) -> Markup {
     }
 }
 
-pub(crate) fn figure(label: &str, value: Markup, note: &str) -> Markup {
+pub(crate) fn figure(label: &str, value: Html, note: &str) -> Html {
     html! {
         div.figure { dt { (label) } dd { (value) @if !note.is_empty() { " " small { (note) } } } }
     }
 }
 
-pub(crate) fn fact(label: &str, value: Markup) -> Markup {
+pub(crate) fn fact(label: &str, value: Html) -> Html {
     html! { div { dt { (label) } dd { (value) } } }
 }
 
-pub(crate) fn section(title: &str, aside: Markup, body: Markup) -> Markup {
+pub(crate) fn section(title: &str, aside: Html, body: Html) -> Html {
     html! { section.block { div.block-head { h2 { (title) } (aside) } (body) } }
 }
 
-pub(crate) fn copy_button(label: &str, copied: &str) -> Markup {
+pub(crate) fn copy_button(label: &str, copied: &str) -> Html {
     html! {
         button.icon-button type="button" data-copy=(copied) aria-label=(label) title=(label) {
             (Icon::Copy)
@@ -130,7 +134,7 @@ pub(crate) fn copy_button(label: &str, copied: &str) -> Markup {
 }
 
 /// A line must not break after the dashes of a flag.
-pub(crate) fn with_flags(text: &str) -> Markup {
+pub(crate) fn with_flags(text: &str) -> Html {
     html! {
         @for word in text.split_inclusive(' ') {
             @if word.starts_with("--") && word.len() <= 32 { span.unbroken { (word) } }
@@ -139,7 +143,7 @@ pub(crate) fn with_flags(text: &str) -> Markup {
     }
 }
 
-pub(crate) fn command(line: &str) -> Markup {
+pub(crate) fn command(line: &str) -> Html {
     html! {
         div.command {
             code { (with_flags(&printable(line))) }
@@ -149,7 +153,7 @@ pub(crate) fn command(line: &str) -> Markup {
 }
 
 /// A page without data, with the command that fills it.
-pub(crate) fn empty(icon: Icon, title: &str, hint: &str, line: Option<&str>) -> Markup {
+pub(crate) fn empty(icon: Icon, title: &str, hint: &str, line: Option<&str>) -> Html {
     html! {
         div.empty {
             div.empty-icon { (icon) }
@@ -160,12 +164,12 @@ pub(crate) fn empty(icon: Icon, title: &str, hint: &str, line: Option<&str>) -> 
     }
 }
 
-pub(crate) fn note(tone: Tone, words: &str) -> Markup {
+pub(crate) fn note(tone: Tone, words: &str) -> Html {
     let icon = if tone == Tone::Neutral { Icon::Info } else { Icon::Alert };
     html! { div.note.(tone.class()) { (icon) p { (message(words)) } } }
 }
 
-pub(crate) fn failure(failure: &Failure) -> Markup {
+pub(crate) fn failure(failure: &Failure) -> Html {
     let (icon, title) = match failure.kind {
         FailureKind::NotFound => (Icon::Search, "Not found"),
         FailureKind::Denied => (Icon::Lock, "Not allowed"),
@@ -176,22 +180,22 @@ pub(crate) fn failure(failure: &Failure) -> Markup {
 }
 
 /// A part of a page, or why it is missing. The rest of the page stays.
-pub(crate) fn part(part: Outcome<Markup>) -> Markup {
+pub(crate) fn part(part: Outcome<Html>) -> Html {
     part.unwrap_or_else(|error| failure(&error))
 }
 
 /// A link to a change; nothing in a read-only console. `class` is `button`, `button primary`,
 /// `button danger` or `row-action`.
-pub(crate) fn action(visit: &Visit, class: &str, label: &str, href: &str) -> Markup {
+pub(crate) fn action(visit: &Visit, class: &str, label: &str, href: &str) -> Html {
     html! { @if visit.options.allows_changes { a class=(class) href=(href) { (label) } } }
 }
 
-pub(crate) fn why_button(subject: &Subject) -> Markup {
+pub(crate) fn why_button(subject: &Subject) -> Html {
     html! { a.button href=(links::why(subject)) { (Icon::Why) "Why?" } }
 }
 
 /// Each tab is a label and a URL. `class` is `tabs` or `segments`.
-pub(crate) fn tabs(class: &str, label: &str, tabs: &[(&str, String)], current: usize) -> Markup {
+pub(crate) fn tabs(class: &str, label: &str, tabs: &[(&str, String)], current: usize) -> Html {
     html! {
         nav class=(class) aria-label=(label) {
             @for (index, (label, href)) in tabs.iter().enumerate() {

@@ -413,7 +413,7 @@ async fn refusals_change_nothing_and_a_lost_password_can_be_given_up() {
     };
     write_tail(0).await;
     let writing = async {
-        for at_ms in 1_i64.. {
+        for at_ms in 1..=i64::MAX {
             tokio::time::sleep(std::time::Duration::from_millis(100)).await;
             write_tail(at_ms).await;
         }

@@ -368,7 +368,7 @@ impl World {
             let changed = id.filter(|_| changes);
             let member =
                 changed.map(|id| member::ConsumerMember { id: id.clone(), ..newcomer.clone() });
-            let member = member.as_ref().or(Some(&newcomer).filter(|_| id.is_none() && changes));
+            let member = member.as_ref().or((id.is_none() && changes).then_some(&newcomer));
             let gone = id.filter(|_| !changes);
             let overlay = Overlay { group, member, gone };
             let names = overlay.members().flat_map(|member| &member.topic_names).collect();

@@ -100,7 +100,7 @@ struct FetchSearch<'a> {
 impl FetchSearch<'_> {
     fn topic(&mut self, topic: &FetchTopic) -> FetchableTopicResponse {
         let context = self.context;
-        let id = Some(topic.topic_id).filter(|_| context.version() >= TOPIC_IDS_FROM);
+        let id = (context.version() >= TOPIC_IDS_FROM).then_some(topic.topic_id);
         let name: Option<&str> = match id {
             Some(id) => context.image.topic_by_id(id).map(|topic| &*topic.name),
             None => Some(topic.topic.as_str()),

@@ -15,7 +15,7 @@ use ottla_protocol::record_batch::{batches, last_gap_end};
 use ottla_storage::error::{AppendError, StorageError};
 use ottla_storage::formats::leader_epochs::EpochEnd;
 use ottla_storage::log::tier::ProducerSeed;
-use parking_lot::{MappedRwLockReadGuard, RwLockReadGuard};
+use parking_lot::{MappedRecursiveRwLockReadGuard, RecursiveRwLockReadGuard};
 
 use super::replica::Replica;
 use super::role::{FollowerState, Role};
@@ -56,17 +56,17 @@ pub(crate) struct Fetched {
 
 /// Keeps a partition in the follower's role, in one leader epoch.
 pub(crate) struct Following<'a> {
-    state: MappedRwLockReadGuard<'a, FollowerState>,
+    state: MappedRecursiveRwLockReadGuard<'a, FollowerState>,
     replica: &'a Replica,
 }
 
 impl<'a> Following<'a> {
     pub(super) fn of(
-        role: RwLockReadGuard<'a, Role>,
+        role: RecursiveRwLockReadGuard<'a, Role>,
         replica: &'a Replica,
         leader_epoch: i32,
     ) -> Option<Self> {
-        let state = RwLockReadGuard::try_map(role, Role::as_follower).ok()?;
+        let state = RecursiveRwLockReadGuard::try_map(role, Role::as_follower).ok()?;
         (state.leader_epoch == leader_epoch).then_some(Self { state, replica })
     }
 

@@ -13,7 +13,7 @@ use ottla_protocol::error_code::ErrorCode;
 use ottla_storage::error::AppendError;
 use ottla_storage::log::producers::verification::PlannedWrite;
 use ottla_storage::log::{AppendInfo, AppendOrigin, LeaderAppend};
-use parking_lot::{MappedRwLockReadGuard, MutexGuard, RwLockReadGuard};
+use parking_lot::{MappedRecursiveRwLockReadGuard, MutexGuard, RecursiveRwLockReadGuard};
 
 use super::replica::Replica;
 use super::role::{LeaderState, Role, check_epoch};
@@ -54,13 +54,16 @@ pub(super) struct LeaderAppended {
 
 /// Keeps a partition in the leader's role.
 pub(crate) struct Leading<'a> {
-    pub(super) state: MappedRwLockReadGuard<'a, LeaderState>,
+    pub(super) state: MappedRecursiveRwLockReadGuard<'a, LeaderState>,
     pub(super) replica: &'a Replica,
 }
 
 impl<'a> Leading<'a> {
-    pub(super) fn of(role: RwLockReadGuard<'a, Role>, replica: &'a Replica) -> Option<Self> {
-        let state = RwLockReadGuard::try_map(role, Role::as_leader).ok()?;
+    pub(super) fn of(
+        role: RecursiveRwLockReadGuard<'a, Role>,
+        replica: &'a Replica,
+    ) -> Option<Self> {
+        let state = RecursiveRwLockReadGuard::try_map(role, Role::as_leader).ok()?;
         Some(Self { state, replica })
     }
 

@@ -11,7 +11,7 @@ use ottla_metadata::image::PartitionImage;
 use ottla_metadata::limits::MOVED_SIZE_AT_ONCE;
 use ottla_storage::error::{AppendError, StorageError};
 use ottla_storage::log_manager::movements::CopyError;
-use parking_lot::RwLockWriteGuard;
+use parking_lot::RecursiveRwLockWriteGuard;
 
 use super::Partition;
 use super::leading::Leading;
@@ -81,7 +81,7 @@ impl Partition {
 
     fn follow(
         &self,
-        mut role: RwLockWriteGuard<'_, Role>,
+        mut role: RecursiveRwLockWriteGuard<'_, Role>,
         state: &PartitionImage,
         leader: Option<BrokerId>,
     ) -> Result<(), StorageError> {
@@ -107,7 +107,11 @@ impl Partition {
 
     /// Unlocks a new or changed leadership. `taken_out` are the followers that another writer has
     /// removed from the ISR: they must report their positions again to rejoin.
-    fn announce_leadership(&self, role: RwLockWriteGuard<'_, Role>, taken_out: &[BrokerId]) {
+    fn announce_leadership(
+        &self,
+        role: RecursiveRwLockWriteGuard<'_, Role>,
+        taken_out: &[BrokerId],
+    ) {
         self.hold_tombstones(&role);
         drop(role);
         self.watchers().ask_again(taken_out);
@@ -141,7 +145,7 @@ impl Partition {
     fn lock_role(
         &self,
         state: &PartitionImage,
-    ) -> Result<RwLockWriteGuard<'_, Role>, StorageError> {
+    ) -> Result<RecursiveRwLockWriteGuard<'_, Role>, StorageError> {
         while !self.log().is_stalled() {
             if let Some(role) = self.role.try_write_for(ROLE_WAIT) {
                 return Ok(role);

@@ -99,12 +99,12 @@ struct Guard {
     for_each_part: usize,
 }
 
-impl Keyword for Guard {
-    fn is_valid(&self, value: &Value) -> bool {
+impl<'i> Keyword<'i> for Guard {
+    fn is_valid(&self, value: &'i Value) -> bool {
         Budget::spend(1 + self.fixed + self.for_each_part.saturating_mul(size(value)))
     }
 
-    fn validate<'i>(&self, value: &'i Value) -> Result<(), ValidationError<'i>> {
+    fn validate(&self, value: &'i Value) -> Result<(), ValidationError<'i>> {
         if self.is_valid(value) { Ok(()) } else { Err(ValidationError::custom("too much work")) }
     }
 }

@@ -106,7 +106,8 @@ fn print_details(output: Output, finding: &Finding, now_ms: i64) -> anyhow::Resu
 
 /// Local time, with the date unless it is today's.
 fn time_text(at_ms: Option<i64>, now_ms: i64) -> String {
-    let local = |ms| Some(Timestamp::from_millisecond(ms).ok()?.to_zoned(TimeZone::system()));
+    let local =
+        |ms| Some(Timestamp::from_millisecond(ms).ok()?.to_zoned_datetime(TimeZone::system()));
     match at_ms.and_then(local) {
         None => "now".to_owned(),
         Some(at) if local(now_ms).is_some_and(|now| now.date() == at.date()) => {

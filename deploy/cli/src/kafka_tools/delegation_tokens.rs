@@ -161,7 +161,9 @@ fn list(principals: &[Principal]) -> String {
 
 fn date(timestamp_ms: i64) -> String {
     match jiff::Timestamp::from_millisecond(timestamp_ms) {
-        Ok(time) => time.to_zoned(TimeZone::system()).strftime("%Y-%m-%dT%H:%M").to_string(),
+        Ok(time) => {
+            time.to_zoned_datetime(TimeZone::system()).strftime("%Y-%m-%dT%H:%M").to_string()
+        }
         Err(_) => timestamp_ms.to_string(),
     }
 }

@@ -1,7 +1,7 @@
 //! The form of a change, and its plan. Declaring a field returns the field's value.
 
 use futures_util::future::BoxFuture;
-use maud::{Markup, html};
+use maud::{Html, html};
 use ottla_common::http::Parameters;
 use ottla_common::text::printable;
 
@@ -62,7 +62,7 @@ pub(super) struct Form {
     /// Where Cancel leads.
     pub back: String,
     pub is_dangerous: bool,
-    pub fields: Markup,
+    pub fields: Vec<Html>,
     /// The label of the first required field that is empty.
     missing: Option<String>,
     /// What must be typed to confirm the change.
@@ -89,16 +89,16 @@ impl Form {
         value.to_owned()
     }
 
-    fn add(&mut self, field: Field<'_>, control: Markup) {
+    fn add(&mut self, field: Field<'_>, control: Html) {
         let Field { label, hint, .. } = field;
         let markup = html! {
             label.field { span { (label) } (control) @if !hint.is_empty() { small { (hint) } } }
         };
-        self.fields.0 += &markup.0;
+        self.fields.push(markup);
     }
 
     pub(super) fn note(&mut self, text: &str) {
-        self.fields.0 += &html! { p { (crate::ui::message(text)) } }.0;
+        self.fields.push(html! { p { (crate::ui::message(text)) } });
     }
 
     /// One line, as it was typed.
@@ -163,14 +163,14 @@ impl Form {
                 input type="checkbox" name=(field.name) value="true" checked[is_on]; (field.label)
             }
         };
-        self.fields.0 += &markup.0;
+        self.fields.push(markup);
         is_on
     }
 
     /// Whether what the form edits has changed since the form was last rendered.
     pub(super) fn is_outdated(&mut self, fingerprint: u64) -> bool {
         let digest = fingerprint.to_string();
-        self.fields.0 += &html! { input type="hidden" name=(STATE) value=(digest); }.0;
+        self.fields.push(html! { input type="hidden" name=(STATE) value=(digest); });
         self.input.get(STATE).is_some_and(|seen| seen != digest)
     }
 
@@ -184,7 +184,7 @@ impl Form {
                     spellcheck="false";
             }
         };
-        self.fields.0 += &markup.0;
+        self.fields.push(markup);
         (self.is_dangerous, self.confirmation) = (true, Some(name));
     }
 

@@ -1,6 +1,6 @@
 //! The brokers and their disks.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ottla_client::admin::ConfigResource;
 use ottla_common::types::BrokerId;
 use ottla_operations::why::Subject;
@@ -19,14 +19,14 @@ use crate::{links, text};
 
 const TABS: [(&str, &str); 2] = [("Replicas", ""), ("Configs", "configs")];
 
-fn state(broker: &BrokerRow) -> Markup {
+fn state(broker: &BrokerRow) -> Html {
     html! {
         @if broker.address.is_some() { (ui::status(Tone::Good, "Up")) }
         @else { (ui::status(Tone::Bad, "Down")) }
     }
 }
 
-fn used(share: Option<f64>) -> Markup {
+fn used(share: Option<f64>) -> Html {
     let Some(share) = share else { return ui::unknown() };
     let tone = if share >= DISK_NEARLY_FULL { Tone::Warning } else { Tone::Neutral };
     html! { span.gauge { (ui::meter(share, tone)) (format!("{:.0} %", share * 100.0)) } }
@@ -81,7 +81,7 @@ pub(super) fn list(visit: &Visit) -> Outcome<Page> {
     Ok(Page { actions: ui::why_button(&Subject::Cluster), ..Page::new("Brokers", body) })
 }
 
-fn disks(brokers: &[BrokerRow]) -> Markup {
+fn disks(brokers: &[BrokerRow]) -> Html {
     let rows = html! {
         @for broker in brokers {
             @for disk in &broker.disks {
@@ -114,7 +114,7 @@ fn disks(brokers: &[BrokerRow]) -> Markup {
         words("Used"),
     ];
     let unknown = "Disks are shown for running brokers, to users who may describe the cluster.";
-    let body = match rows.0.is_empty() {
+    let body = match brokers.iter().all(|broker| broker.disks.is_empty()) {
         true => ui::note(Tone::Neutral, unknown),
         false => table("Disks", &columns, rows),
     };
@@ -158,7 +158,7 @@ pub(super) async fn one(visit: &Visit, id: &str, tab: &str) -> Outcome<Page> {
     Ok(Page { badges, actions, is_still: !tab.is_empty(), ..page })
 }
 
-fn plots(visit: &Visit, broker: &BrokerRow) -> Markup {
+fn plots(visit: &Visit, broker: &BrokerRow) -> Html {
     let (plotter, name) = (Plotter::new(visit), cluster_or_broker(Some(broker.id)));
     let line = |label, metric| plotter.line(label, metric, &name);
     let bytes = [line("In", Metric::BytesIn), line("Out", Metric::BytesOut)];
@@ -170,7 +170,7 @@ fn plots(visit: &Visit, broker: &BrokerRow) -> Markup {
     }
 }
 
-fn replica_table(visit: &Visit, broker: &BrokerRow) -> Markup {
+fn replica_table(visit: &Visit, broker: &BrokerRow) -> Html {
     let mut held = Vec::new();
     for topic in &visit.snapshot().topics {
         for (partition, log) in topic.metadata.partitions.iter().zip(&topic.logs) {

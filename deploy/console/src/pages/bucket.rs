@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ottla_operations::bucket::{BucketStatus, Storage};
 
 use crate::text;
@@ -12,7 +12,7 @@ use crate::ui::{self, Tone};
 /// The largest ones are shown.
 const TOPICS_MAX: usize = 50;
 
-pub(super) fn section(status: &BucketStatus) -> Markup {
+pub(super) fn section(status: &BucketStatus) -> Html {
     let Some(url) = &status.url else { return html! {} };
     let mut topics: Vec<_> = status.topics.iter().collect();
     topics.sort_by_key(|(_, tiers)| Reverse(tiers.remote_bytes.max(tiers.local_bytes)));

@@ -1,6 +1,6 @@
 //! The configs of a topic, a group or a broker.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ottla_client::admin::{ConfigEntry, ConfigResource, ConfigResourceType, ConfigSource};
 use ottla_operations::configs;
 
@@ -36,10 +36,10 @@ fn meaning(entry: &ConfigEntry) -> Option<String> {
     }
 }
 
-pub(super) async fn table(visit: &Visit, resource: ConfigResource) -> Outcome<Markup> {
+pub(super) async fn table(visit: &Visit, resource: ConfigResource) -> Outcome<Html> {
     // A refresh is only for the figures above.
     if visit.is_refresh() {
-        return Ok(Markup::default());
+        return Ok(Html::default());
     }
     let kind = match resource.kind {
         ConfigResourceType::Topic => "topic",

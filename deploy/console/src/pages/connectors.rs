@@ -1,6 +1,6 @@
 //! The connectors of Kafka Connect: their list, and one with its tasks, errors and config.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ottla_operations::connect::{ConnectClient, Connector, HIDDEN, RunState, SinkLag};
 
 use crate::connect::{ConnectAccess, ConnectorRow, authorize, rows_of};
@@ -23,7 +23,7 @@ pub(crate) async fn worker(visit: &Visit, access: ConnectAccess) -> Outcome<Conn
     Ok(client)
 }
 
-fn state(run: &RunState) -> Markup {
+fn state(run: &RunState) -> Html {
     match run.state.as_str() {
         "RUNNING" => ui::status(Tone::Good, "Running"),
         "FAILED" => ui::status(Tone::Bad, "Failed"),
@@ -37,7 +37,7 @@ fn state(run: &RunState) -> Markup {
 }
 
 /// Connect calls a connector running whatever its tasks do.
-fn overall_state(connector: &Connector) -> Markup {
+fn overall_state(connector: &Connector) -> Html {
     match connector.failed_tasks() {
         _ if connector.run.has_failed() => state(&connector.run),
         0 if connector.run.is_running() && connector.running_tasks() == 0 => {
@@ -56,11 +56,11 @@ fn total(lag: Option<&SinkLag>) -> Option<i64> {
     lag?.total.as_ref().ok().copied()
 }
 
-fn optional(name: Option<&str>) -> Markup {
+fn optional(name: Option<&str>) -> Html {
     name.map_or_else(ui::unknown, ui::name)
 }
 
-fn doubt<'a>(mut connectors: impl Iterator<Item = &'a Connector>) -> Markup {
+fn doubt<'a>(mut connectors: impl Iterator<Item = &'a Connector>) -> Html {
     html! {
         @if let Some(reason) = connectors.find_map(|it| it.doubt.as_deref()) {
             @let sentence = format!("It is unknown whether all workers are alive: {reason}.");
@@ -69,13 +69,13 @@ fn doubt<'a>(mut connectors: impl Iterator<Item = &'a Connector>) -> Markup {
     }
 }
 
-fn error_cell(error: Option<&str>) -> Markup {
+fn error_cell(error: Option<&str>) -> Html {
     let error = ui::message(error.unwrap_or_default());
     html! { td.fill.error title=(error) { (error) } }
 }
 
 /// Without its package.
-fn class(connector: &Connector) -> Markup {
+fn class(connector: &Connector) -> Html {
     optional(connector.class().and_then(|class| class.rsplit('.').next()))
 }
 
@@ -186,7 +186,7 @@ pub(super) async fn one(visit: &Visit, name: &str) -> Outcome<Page> {
     Ok(Page { badges: overall_state(connector), actions, ..Page::new(name, body) })
 }
 
-fn tasks(visit: &Visit, connector: &Connector, lag: Option<&SinkLag>) -> Markup {
+fn tasks(visit: &Visit, connector: &Connector, lag: Option<&SinkLag>) -> Html {
     let rows = html! {
         @for task in &connector.tasks {
             @let id = task.id.to_string();
@@ -214,7 +214,7 @@ fn tasks(visit: &Visit, connector: &Connector, lag: Option<&SinkLag>) -> Markup 
     ui::section("Tasks", html! {}, table("Tasks", &columns, rows))
 }
 
-fn errors(connector: &Connector) -> Markup {
+fn errors(connector: &Connector) -> Html {
     let of_tasks = connector.tasks.iter().map(|task| (format!("Task {}", task.id), &task.run));
     let all = [("The connector".to_owned(), &connector.run)].into_iter().chain(of_tasks);
     let failed: Vec<_> = all.filter(|(_, run)| run.has_failed()).take(TRACES_MAX).collect();
@@ -235,7 +235,7 @@ fn errors(connector: &Connector) -> Markup {
     html! { @if !failed.is_empty() { (ui::section("Errors", html! {}, body)) } }
 }
 
-fn config(connector: &Connector) -> Markup {
+fn config(connector: &Connector) -> Html {
     let rows = html! {
         @for (key, value) in &connector.config {
             div {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use maud::{Markup, html};
+use maud::{Html, html};
 use ottla_common::cluster_tree::access::is_secret;
 use ottla_common::coordination::admin_client::{AdminClient, AdminError};
 use ottla_common::coordination::client::{Client, ClientConfig, CoordinationClientError};
@@ -246,7 +246,7 @@ pub(super) async fn tree(visit: &Visit) -> Outcome<Page> {
     Ok(Page { is_still: true, ..Page::new("Coordinators", body) })
 }
 
-fn znode_markup(visit: &Visit, path: &str, znode: &Znode) -> Markup {
+fn znode_markup(visit: &Visit, path: &str, znode: &Znode) -> Html {
     let Znode { data, stat, children } = znode;
     let mut listing = Listing::new(visit, "name");
     let selected = listing.select_named(children.len(), &|index| children[index].clone());

@@ -1,6 +1,6 @@
 //! Finds pages, topics, groups and brokers by a part of their names.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::links;
 use crate::ui;
@@ -11,7 +11,7 @@ use crate::visit::Visit;
 
 const OF_EACH_KIND_MAX: usize = 7;
 
-pub(crate) fn results(visit: &Visit) -> Markup {
+pub(crate) fn results(visit: &Visit) -> Html {
     let (snapshot, filter) = (visit.snapshot(), Listing::new(visit, "name").filter());
     let typed = visit.parameter("q").trim();
     let mut found = Vec::new();

@@ -1,6 +1,6 @@
 //! A group: its lag over time, its offsets, its members and its configs.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ottla_client::admin::{ConfigResource, GroupMember, TaskIds};
 use ottla_common::types::TopicPartition;
 use ottla_operations::why::Subject;
@@ -61,7 +61,7 @@ pub(super) async fn page(visit: &Visit, id: &str, tab: &str) -> Outcome<Page> {
     Ok(Page { badges: state(group), actions, is_still: tab == "configs", ..Page::new(id, body) })
 }
 
-fn plots(visit: &Visit, group: &GroupRow) -> Markup {
+fn plots(visit: &Visit, group: &GroupRow) -> Html {
     let plotter = Plotter::new(visit).marking(EventKind::Rebalance, Some(&group.id));
     let topics = group.topics();
     html! {
@@ -75,7 +75,7 @@ fn plots(visit: &Visit, group: &GroupRow) -> Markup {
     }
 }
 
-fn offsets(visit: &Visit, group: &GroupRow, members: &[GroupMember]) -> Markup {
+fn offsets(visit: &Visit, group: &GroupRow, members: &[GroupMember]) -> Html {
     let positions = &group.positions;
     let is_queue = group.is_share_group();
     if positions.is_empty() {
@@ -155,7 +155,7 @@ fn offsets(visit: &Visit, group: &GroupRow, members: &[GroupMember]) -> Markup {
 }
 
 /// The client that reads a partition. In a share group, several members may.
-fn owners(members: &[GroupMember], partition: &TopicPartition) -> Markup {
+fn owners(members: &[GroupMember], partition: &TopicPartition) -> Html {
     let mut owners = members.iter().filter(|member| member.assignment.contains(partition));
     let Some(first) = owners.next() else { return ui::unknown() };
     let more = owners.count();
@@ -188,7 +188,7 @@ fn assignment(partitions: &[TopicPartition]) -> String {
     topics.collect::<Vec<_>>().join(" · ")
 }
 
-fn member_table(visit: &Visit, members: &[GroupMember]) -> Markup {
+fn member_table(visit: &Visit, members: &[GroupMember]) -> Html {
     if members.is_empty() {
         return ui::empty(Icon::Group, "No members", "No consumer of this group is running.", None);
     }

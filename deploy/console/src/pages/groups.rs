@@ -1,6 +1,6 @@
 //! The list of groups.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ottla_operations::why::Subject;
 
 use crate::failure::Outcome;
@@ -16,7 +16,7 @@ use crate::{links, text};
 
 const TOPICS_NAMED_MAX: usize = 2;
 
-pub(super) fn state(group: &GroupRow) -> Markup {
+pub(super) fn state(group: &GroupRow) -> Html {
     match group.state.as_str() {
         _ if group.is_rebalancing() => ui::status(Tone::Warning, "Rebalancing"),
         _ if group.is_not_ready() => ui::status(Tone::Warning, "Not ready"),
@@ -26,7 +26,7 @@ pub(super) fn state(group: &GroupRow) -> Markup {
     }
 }
 
-pub(super) fn behind(group: &GroupRow) -> Markup {
+pub(super) fn behind(group: &GroupRow) -> Html {
     match group.behind_ms {
         Some(..1_000) => html! { span.faint { "< 1 s" } },
         Some(ms) => html! { "≈ " (text::duration(ms)) },

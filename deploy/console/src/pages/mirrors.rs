@@ -1,7 +1,7 @@
 //! The mirrors of other clusters, each with its progress, its verdicts, its topics and the next
 //! step.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ottla_common::mirror::comparison::MirrorVerdict;
 use ottla_common::mirror::status::LinkStatus;
 use ottla_operations::mirror::{LinkComparison, Phase, Progress, next_step};
@@ -30,7 +30,7 @@ pub(super) fn page(visit: &Visit) -> Outcome<Page> {
     Ok(Page::new("Mirrors", body))
 }
 
-fn state(progress: &Progress) -> Markup {
+fn state(progress: &Progress) -> Html {
     let tone = match progress.phase {
         Phase::Stopped | Phase::Unreachable => Tone::Bad,
         Phase::Paused | Phase::FailedOver => Tone::Warning,
@@ -56,7 +56,7 @@ fn capitalized(word: &str) -> String {
     first.to_uppercase() + rest
 }
 
-fn verdicts(comparison: &LinkComparison) -> Markup {
+fn verdicts(comparison: &LinkComparison) -> Html {
     let shown = |verdict: Option<MirrorVerdict>| match verdict {
         Some(verdict) => ui::status(tone_of(verdict), &capitalized(verdict.word())),
         None => ui::status(Tone::Neutral, "Not copied"),
@@ -76,19 +76,19 @@ fn verdicts(comparison: &LinkComparison) -> Markup {
     }
 }
 
-fn gauge(progress: &Progress) -> Markup {
+fn gauge(progress: &Progress) -> Html {
     html! { span.gauge { (ui::meter(progress.share, Tone::Neutral)) (progress.percent()) " %" } }
 }
 
-fn time(ms: Option<u64>) -> Markup {
+fn time(ms: Option<u64>) -> Html {
     ms.map_or_else(ui::unknown, |ms| html! { (text::duration(ms as i64)) })
 }
 
-fn rate(progress: &Progress) -> Markup {
+fn rate(progress: &Progress) -> Html {
     ui::amount(Some(progress.bytes_per_second as f64), text::byte_rate)
 }
 
-fn one(visit: &Visit, link: &LinkStatus) -> Markup {
+fn one(visit: &Visit, link: &LinkStatus) -> Html {
     let (progress, next) = (Progress::of_link(link), next_step(link));
     let missing = text::count_of(progress.missing as usize, "offset");
     let partitions = format!("of {}", text::count_of(progress.partitions, "partition"));
@@ -114,7 +114,7 @@ fn one(visit: &Visit, link: &LinkStatus) -> Markup {
 }
 
 /// Those that need attention first.
-fn topics(link: &LinkStatus) -> Markup {
+fn topics(link: &LinkStatus) -> Html {
     let mut all: Vec<_> = link.topics.iter().map(|it| (it, Progress::of_topic(link, it))).collect();
     all.sort_by_key(|(_, progress)| progress.phase);
     let rows = html! {

@@ -1,6 +1,6 @@
 //! Healing and the controller's plans, on the page of the brokers.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ottla_common::cluster_tree::PlanState;
 use ottla_moves::requests::{MoveReply, PlanReport};
 use ottla_operations::healing::{details, summary};
@@ -15,7 +15,7 @@ const ENDED_MAX: usize = 5;
 
 const TITLE: &str = "Healing and moves";
 
-pub(super) fn section(moves: Option<&Result<MoveReply, String>>) -> Markup {
+pub(super) fn section(moves: Option<&Result<MoveReply, String>>) -> Html {
     let reply = match moves {
         None => return html! {},
         Some(Ok(reply)) => reply,
@@ -46,7 +46,7 @@ pub(super) fn section(moves: Option<&Result<MoveReply, String>>) -> Markup {
     ui::section(TITLE, html! {}, body)
 }
 
-fn row(report: &PlanReport) -> Markup {
+fn row(report: &PlanReport) -> Html {
     let is_waiting = report.moving == 0 && !report.obstacles().is_empty();
     let (state, progress) = match &report.plan.state {
         PlanState::Running if is_waiting => (ui::status(Tone::Warning, "Waiting"), None),

@@ -1,6 +1,6 @@
 //! The first page: problems, then figures, plots, and what is busiest.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ottla_operations::why::Subject;
 
 use crate::failure::Outcome;
@@ -45,7 +45,7 @@ pub(super) fn page(visit: &Visit) -> Outcome<Page> {
     Ok(Page { actions: range_picker(visit), ..Page::new("Overview", body) })
 }
 
-fn problems(problems: &[Problem]) -> Markup {
+fn problems(problems: &[Problem]) -> Html {
     html! {
         ul.problems aria-label="Problems" {
             @if problems.is_empty() {
@@ -69,7 +69,7 @@ fn problems(problems: &[Problem]) -> Markup {
     }
 }
 
-fn problem_row(problem: &Problem) -> Markup {
+fn problem_row(problem: &Problem) -> Html {
     let tone = if problem.is_outage { Tone::Bad } else { Tone::Warning };
     html! {
         li.(tone.class()) {
@@ -83,7 +83,7 @@ fn problem_row(problem: &Problem) -> Markup {
 }
 
 /// The problems of one topic or group, for the top of its page.
-pub(super) fn problems_of(visit: &Visit, subject: &Subject) -> Markup {
+pub(super) fn problems_of(visit: &Visit, subject: &Subject) -> Html {
     html! {
         ul #problems .problems data-live aria-label="Problems" {
             @for problem in visit.problems().iter().filter(|it| it.subject == *subject) {
@@ -93,7 +93,7 @@ pub(super) fn problems_of(visit: &Visit, subject: &Subject) -> Markup {
     }
 }
 
-fn plots(visit: &Visit) -> Markup {
+fn plots(visit: &Visit) -> Html {
     let cluster = cluster_or_broker(None);
     let plotter = Plotter::new(visit).marking(EventKind::Election, None);
     let line = |label, metric| plotter.line(label, metric, &cluster);
@@ -123,7 +123,7 @@ fn largest(count: usize, value: &dyn Fn(usize) -> Option<f64>) -> Vec<usize> {
     top.into_iter().map(|(_, index)| index).collect()
 }
 
-fn busiest_topics(visit: &Visit) -> Markup {
+fn busiest_topics(visit: &Visit) -> Html {
     let topics = &visit.snapshot().topics;
     let rate = |index: usize| (!topics[index].is_internal()).then_some(topics[index].steady_rate);
     let plotter = Plotter::for_sparklines(visit);
@@ -141,7 +141,7 @@ fn busiest_topics(visit: &Visit) -> Markup {
     ui::section("Busiest topics", all, table("Busiest topics", &columns, rows))
 }
 
-fn lagging_groups(visit: &Visit) -> Markup {
+fn lagging_groups(visit: &Visit) -> Html {
     let groups = &visit.snapshot().groups;
     let lag = |index: usize| Some(groups[index].lag.unwrap_or(0) as f64);
     let plotter = Plotter::for_sparklines(visit);
@@ -160,7 +160,7 @@ fn lagging_groups(visit: &Visit) -> Markup {
     ui::section("Largest lag", all, table("Largest lag", &columns, rows))
 }
 
-fn busiest_clients(visit: &Visit) -> Markup {
+fn busiest_clients(visit: &Visit) -> Html {
     let snapshot = visit.snapshot();
     let rate = |bytes: u64| ui::amount(Some(bytes as f64), text::byte_rate);
     let rows = html! {

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use bytes::Bytes;
-use maud::{Markup, html};
+use maud::{Html, html};
 use ottla_common::http::{HttpResponse, StatusCode};
 use ottla_operations::registry::Part;
 use ottla_operations::search;
@@ -101,13 +101,7 @@ pub(super) async fn page(
     Ok(Page { parent, is_still: true, ..Page::new(&title, body) })
 }
 
-fn part(
-    title: &str,
-    content: &Content,
-    bytes: Option<&Bytes>,
-    url: &str,
-    words: &[&str],
-) -> Markup {
+fn part(title: &str, content: &Content, bytes: Option<&Bytes>, url: &str, words: &[&str]) -> Html {
     let text = content.text();
     let is_cut = text.is_some_and(|text| text.len() > SHOWN_BYTES_MAX);
     let tree = text.filter(|text| text.len() <= TREE_BYTES_MAX).and_then(|_| content.json());
@@ -148,7 +142,7 @@ fn part(
     ui::section(title, aside, body)
 }
 
-fn headers(record: &Record, words: &[&str]) -> Markup {
+fn headers(record: &Record, words: &[&str]) -> Html {
     let body = html! {
         dl.headers {
             @for header in record.headers.iter().take(SHOWN_HEADERS_MAX) {
@@ -168,7 +162,7 @@ fn headers(record: &Record, words: &[&str]) -> Markup {
 }
 
 /// Text is shown at length: the headers of dead letters hold stack traces.
-fn header_value(value: Option<&Bytes>, words: &[&str]) -> Markup {
+fn header_value(value: Option<&Bytes>, words: &[&str]) -> Html {
     let content = Content::plain(value);
     let Some(text) = content.text().filter(|text| !text.is_empty()) else {
         return content.line(words);
@@ -177,7 +171,7 @@ fn header_value(value: Option<&Bytes>, words: &[&str]) -> Markup {
     html! { (json::marked(shown, words, true)) @if shown.len() < text.len() { "…" } }
 }
 
-pub(super) fn hex_dump(bytes: &[u8]) -> Markup {
+pub(super) fn hex_dump(bytes: &[u8]) -> Html {
     let mut dump = String::new();
     for (index, line) in bytes[..bytes.len().min(HEX_BYTES_MAX)].chunks(16).enumerate() {
         let letter = |byte: &u8| if matches!(byte, b' '..=b'~') { char::from(*byte) } else { '.' };

@@ -1,7 +1,7 @@
 //! The subjects of the schema registry, their versions, and the differences between those.
 
 use futures_util::{StreamExt, stream};
-use maud::{Markup, html};
+use maud::{Html, html};
 use ottla_operations::registry::{DiffLine, RegistryClient, SchemaVersion, diff};
 
 use crate::failure::{Failure, Outcome};
@@ -172,14 +172,14 @@ async fn subject_page(
 }
 
 /// Unchanged lines that are far from any change are folded.
-fn listed(lines: &[DiffLine], is_json: bool) -> Markup {
+fn listed(lines: &[DiffLine], is_json: bool) -> Html {
     let shown = |line: &str| match is_json && lines.len() <= COLOURED_LINES_MAX {
         true => json::coloured(line, &[]),
         false => json::marked(line, &[], true),
     };
     let is_change = |line: &DiffLine| !matches!(line, DiffLine::Same(_));
     let (has_changes, mut number) = (lines.iter().any(is_change), 0_usize);
-    let mut rows: Vec<(bool, Markup)> = Vec::new();
+    let mut rows: Vec<(bool, Html)> = Vec::new();
     for (index, line) in lines.iter().enumerate() {
         number += usize::from(!matches!(line, DiffLine::Removed(_)));
         let row = match line {

@@ -2,7 +2,7 @@
 
 mod records;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ottla_client::admin::ConfigResource;
 use ottla_client::cluster::PartitionMetadata;
 use ottla_common::clock::wall_time_ms;
@@ -74,7 +74,7 @@ pub(super) async fn page(visit: &Visit, name: &str, tab: &str) -> Outcome<Page> 
     Ok(Page { badges: super::topics::health(topic), actions, is_still, ..Page::new(name, body) })
 }
 
-pub(super) fn replicas(partition: &PartitionMetadata) -> Markup {
+pub(super) fn replicas(partition: &PartitionMetadata) -> Html {
     html! {
         @for id in &partition.replicas {
             @let is_behind = !partition.in_sync_replicas.contains(id);
@@ -87,7 +87,7 @@ pub(super) fn replicas(partition: &PartitionMetadata) -> Markup {
     }
 }
 
-pub(super) fn partition_state(partition: &PartitionMetadata) -> Markup {
+pub(super) fn partition_state(partition: &PartitionMetadata) -> Html {
     match partition.leader {
         None => ui::status(Tone::Bad, "Offline"),
         _ if partition.in_sync_replicas.len() < partition.replicas.len() => {
@@ -97,7 +97,7 @@ pub(super) fn partition_state(partition: &PartitionMetadata) -> Markup {
     }
 }
 
-fn plots(visit: &Visit, name: &str) -> Markup {
+fn plots(visit: &Visit, name: &str) -> Html {
     let plotter = Plotter::new(visit).marking(EventKind::Election, Some(name));
     let line = |label, metric| plotter.line(label, metric, name);
     html! {
@@ -111,7 +111,7 @@ fn plots(visit: &Visit, name: &str) -> Markup {
     }
 }
 
-fn partitions(visit: &Visit, topic: &TopicRow) -> Markup {
+fn partitions(visit: &Visit, topic: &TopicRow) -> Html {
     let (name, all) = (topic.name(), &topic.metadata.partitions);
     let mut listing = Listing::new(visit, "name");
     let sort = listing.sort;
@@ -175,7 +175,7 @@ fn partitions(visit: &Visit, topic: &TopicRow) -> Markup {
     }
 }
 
-async fn clients(visit: &Visit, topic: &TopicRow) -> Markup {
+async fn clients(visit: &Visit, topic: &TopicRow) -> Html {
     let found: Outcome<_> = match visit.admin().await {
         Ok(admin) => topic_clients(&admin, topic.name()).await.map_err(Into::into),
         Err(failure) => Err(failure),
@@ -198,7 +198,7 @@ async fn clients(visit: &Visit, topic: &TopicRow) -> Markup {
     }
 }
 
-fn groups(visit: &Visit, topic: &TopicRow) -> Markup {
+fn groups(visit: &Visit, topic: &TopicRow) -> Html {
     let group = |index: usize| &visit.snapshot().groups[topic.groups[index]];
     let lag = |index: usize| {
         let positions = group(index).positions.iter();
@@ -232,7 +232,7 @@ fn groups(visit: &Visit, topic: &TopicRow) -> Markup {
     ui::section("Groups", html! {}, body)
 }
 
-fn client_table(title: &str, clients: &[TopicClient]) -> Markup {
+fn client_table(title: &str, clients: &[TopicClient]) -> Html {
     let rows = html! {
         @for client in clients.iter().take(limits::PAGE_ROWS) {
             @let why = links::why(&Subject::Client(client.client_id.clone()));

@@ -1,6 +1,6 @@
 //! The lists of topics and of deleted topics.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ottla_common::clock::wall_time_ms;
 
 use crate::failure::Outcome;
@@ -14,7 +14,7 @@ use crate::ui::{self, Tone};
 use crate::visit::Visit;
 use crate::{links, text};
 
-pub(super) fn none_yet(visit: &Visit) -> Markup {
+pub(super) fn none_yet(visit: &Visit) -> Html {
     let command = visit.command("topics create greetings --partitions 3").text();
     let hint = match visit.options.requires_login {
         true => "There is none, or you may not see any.",
@@ -23,7 +23,7 @@ pub(super) fn none_yet(visit: &Visit) -> Markup {
     ui::empty(Icon::Topic, "No topics yet", hint, Some(&command))
 }
 
-pub(super) fn health(topic: &TopicRow) -> Markup {
+pub(super) fn health(topic: &TopicRow) -> Html {
     match (topic.offline, topic.under_replicated) {
         (0, 0) => ui::status(Tone::Good, "In sync"),
         (0, count) => ui::status(Tone::Warning, &format!("{count} under-replicated")),

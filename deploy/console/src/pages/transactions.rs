@@ -1,7 +1,7 @@
 //! Transactional ids and their latest transactions.
 
 use futures_util::future::join_all;
-use maud::{Markup, html};
+use maud::{Html, html};
 use ottla_client::admin::{TransactionDescription, TransactionFilter};
 use ottla_common::clock::wall_time_ms;
 
@@ -13,7 +13,7 @@ use crate::ui::{self, Tone};
 use crate::visit::Visit;
 use crate::{links, text};
 
-fn state(state: &str) -> Markup {
+fn state(state: &str) -> Html {
     match state {
         "Ongoing" => ui::status(Tone::Good, "Open"),
         "CompleteCommit" => ui::status(Tone::Neutral, "Committed"),
@@ -24,7 +24,7 @@ fn state(state: &str) -> Markup {
     }
 }
 
-fn open_for(described: &TransactionDescription) -> Markup {
+fn open_for(described: &TransactionDescription) -> Html {
     let started_ms = described.started_at_ms.filter(|_| described.state == "Ongoing");
     started_ms.map_or_else(ui::unknown, |at| html! { (text::duration(wall_time_ms() - at)) })
 }

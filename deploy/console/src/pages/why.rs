@@ -1,6 +1,6 @@
 //! The answer of `why`: one sentence, the evidence with times, and the next step.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ottla_operations::why::{self, Finding, Subject, Verdict, WhyOptions};
 
 use crate::failure::Outcome;
@@ -35,7 +35,7 @@ pub(super) async fn page(visit: &Visit, subject: Subject) -> Outcome<Page> {
     Ok(Page { within, parent, actions, is_still: true, ..Page::new(&title, body) })
 }
 
-fn finding(visit: &Visit, verdict: Verdict, finding: &Finding) -> Markup {
+fn finding(visit: &Visit, verdict: Verdict, finding: &Finding) -> Html {
     let (tone, icon, title) = match verdict {
         Verdict::Problem => (Tone::Warning, Icon::Alert, "Problem"),
         Verdict::NothingWrong => (Tone::Good, Icon::Check, "Nothing is wrong"),

@@ -1,7 +1,7 @@
 //! Fields of records as columns of the list. A column is named like a field in a search, such as
 //! `value.total`, `key.id` or `header.trace`. Numbers keep their digits. Pure.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ottla_protocol::records::Record;
 use ottla_schemas::Json;
 
@@ -61,7 +61,7 @@ impl<'a> Fields<'a> {
     }
 
     /// A name that begins with no part of a record is a field of the value.
-    pub(super) fn cell(&self, column: &str, words: &[&str]) -> Markup {
+    pub(super) fn cell(&self, column: &str, words: &[&str]) -> Html {
         let column = column.replace(QUOTES, "");
         let (head, path) = column.split_at(column.find(['.', '[']).unwrap_or(column.len()));
         let path = path.strip_prefix('.').unwrap_or(path);
@@ -84,15 +84,15 @@ impl<'a> Fields<'a> {
         cell(found.into_iter().map(|json| shown(json, words)), is_numeric)
     }
 
-    fn header_cell(&self, name: &str, words: &[&str]) -> Markup {
+    fn header_cell(&self, name: &str, words: &[&str]) -> Html {
         let headers = self.record.headers.iter().filter(|header| header.key == name.as_bytes());
         cell(headers.map(|header| Content::plain(header.value.as_ref()).line(words)), false)
     }
 }
 
 /// The style sheet cuts long cells short, but not those with the class `whole`.
-fn cell(mut values: impl Iterator<Item = Markup>, is_whole: bool) -> Markup {
-    let first: Vec<Markup> = values.by_ref().take(COLUMN_VALUES_MAX).collect();
+fn cell(mut values: impl Iterator<Item = Html>, is_whole: bool) -> Html {
+    let first: Vec<Html> = values.by_ref().take(COLUMN_VALUES_MAX).collect();
     html! {
         td.data.column.whole[is_whole] {
             @if first.is_empty() { (ui::unknown()) }
@@ -102,7 +102,7 @@ fn cell(mut values: impl Iterator<Item = Markup>, is_whole: bool) -> Markup {
     }
 }
 
-fn shown(json: &Json, words: &[&str]) -> Markup {
+fn shown(json: &Json, words: &[&str]) -> Html {
     match json {
         Json::Null => html! { i.faint { "null" } },
         Json::String(text) if text.is_empty() => html! { i.faint { "empty" } },
@@ -191,7 +191,7 @@ mod tests {
     }
 
     fn text_of(value: &str, column: &str) -> String {
-        let markup = with_fields(value, |fields| fields.cell(column, &[]).0);
+        let markup = with_fields(value, |fields| fields.cell(column, &[]).into_string());
         markup.split('<').filter_map(|piece| Some(piece.split_once('>')?.1)).collect()
     }
 

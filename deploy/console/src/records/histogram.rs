@@ -2,7 +2,7 @@
 //! counts, so no record is read.
 
 use futures_util::future::join_all;
-use maud::{Markup, html};
+use maud::{Html, html};
 use ottla_client::cluster::{Cluster, Isolation, LATEST_TIMESTAMP};
 use ottla_common::clock::wall_time_ms;
 use ottla_common::types::TopicPartition;
@@ -51,10 +51,10 @@ async fn look_up(
     Ok(found)
 }
 
-pub(crate) async fn render(visit: &Visit, name: &str) -> Outcome<Markup> {
+pub(crate) async fn render(visit: &Visit, name: &str) -> Outcome<Html> {
     let (topic, admin) = (visit.topic(name)?, visit.admin().await?);
     if !is_offered(topic) {
-        return Ok(Markup::default());
+        return Ok(Html::default());
     }
     let (cluster, now_ms) = (admin.cluster(), wall_time_ms());
     cluster.refresh(&[name]).await?;

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ottla_common::http::{BodySender, HttpResponse};
 use ottla_common::tasks;
 use ottla_common::text::printable;
@@ -37,8 +37,8 @@ pub(crate) fn respond(visit: Visit, topic: String) -> HttpResponse {
 }
 
 /// The router has refused a request whose prefix is invalid.
-fn with_prefix(visit: &Visit, markup: Markup) -> String {
-    Prefix::of(&visit.request).unwrap_or_default().add_to_markup(markup.0)
+fn with_prefix(visit: &Visit, markup: Html) -> String {
+    Prefix::of(&visit.request).unwrap_or_default().add_to_markup(markup.into_string())
 }
 
 async fn send(sender: &BodySender, name: &str, data: &str) -> Outcome<()> {
@@ -46,7 +46,7 @@ async fn send(sender: &BodySender, name: &str, data: &str) -> Outcome<()> {
 }
 
 /// Returns what stands below the rows.
-async fn run(visit: &Visit, topic: &str, sender: &BodySender) -> Outcome<Markup> {
+async fn run(visit: &Visit, topic: &str, sender: &BodySender) -> Outcome<Html> {
     let _permits = query::stream_permits(visit)?;
     let (began, is_live) = (Instant::now(), query::order(visit) == Order::Live);
     let options = query::options(visit, topic, (!is_live).then_some(PAGE_ROWS as u64))?;
@@ -54,7 +54,7 @@ async fn run(visit: &Visit, topic: &str, sender: &BodySender) -> Outcome<Markup>
     let (words, decoder) = (filter.highlights(), super::decoder(visit).await);
     let mut search = query::start(visit, options).await?;
     let (mut window, mut sent, mut skipped) = (began, 0, 0);
-    send(sender, "progress", &progress(search.progress(), is_live, None).0).await?;
+    send(sender, "progress", &progress(search.progress(), is_live, None).into_string()).await?;
     while let Some(event) = search.next().await? {
         query::check_session(visit)?;
         match event {
@@ -65,7 +65,7 @@ async fn run(visit: &Visit, topic: &str, sender: &BodySender) -> Outcome<Markup>
                 sent += 1;
             }
             SearchEvent::Warning(text) => {
-                send(sender, "warning", &ui::note(Tone::Warning, &text).0).await?;
+                send(sender, "warning", &ui::note(Tone::Warning, &text).into_string()).await?;
             }
             SearchEvent::Progress(_) => {}
         }
@@ -76,15 +76,15 @@ async fn run(visit: &Visit, topic: &str, sender: &BodySender) -> Outcome<Markup>
             send(sender, "skipped", &skipped.to_string()).await?;
         }
         // Also shows that the browser is still there.
-        send(sender, "progress", &progress(search.progress(), is_live, None).0).await?;
+        send(sender, "progress", &progress(search.progress(), is_live, None).into_string()).await?;
         (window, sent, skipped) = (Instant::now(), 0, 0);
     }
     let progress = progress(search.progress(), is_live, Some(began.elapsed()));
-    send(sender, "progress", &progress.0).await?;
+    send(sender, "progress", &progress.into_string()).await?;
     Ok(ending(visit, topic, &search))
 }
 
-fn progress(progress: Progress, is_live: bool, took: Option<Duration>) -> Markup {
+fn progress(progress: Progress, is_live: bool, took: Option<Duration>) -> Html {
     let Progress { hits, offsets_searched, offsets_total, bytes_scanned, .. } = progress;
     if is_live {
         return html! {
@@ -112,7 +112,7 @@ fn progress(progress: Progress, is_live: bool, took: Option<Duration>) -> Markup
 }
 
 /// What stands below the rows of a search that has ended: the link to more, or that none matched.
-pub(crate) fn ending(visit: &Visit, topic: &str, search: &Search) -> Markup {
+pub(crate) fn ending(visit: &Visit, topic: &str, search: &Search) -> Html {
     let progress = search.progress();
     let covered = count_of(progress.offsets_searched as usize, "offset");
     let hint = match progress.is_complete {

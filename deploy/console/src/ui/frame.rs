@@ -1,6 +1,6 @@
 //! What surrounds every page: the sidebar, the bar with the cluster's health, and the title.
 
-use maud::{DOCTYPE, Markup, html};
+use maud::{DOCTYPE, Html, html};
 use ottla_common::clock::wall_time_ms;
 
 use super::icons::Icon;
@@ -67,20 +67,20 @@ pub(crate) struct Page {
     pub within: String,
     /// The label and the URL of a page between the section and this one.
     pub parent: Option<(String, String)>,
-    pub badges: Markup,
-    pub actions: Markup,
-    pub body: Markup,
+    pub badges: Html,
+    pub actions: Html,
+    pub body: Html,
     /// Whether the script leaves the page alone. It still refreshes the parts with `data-live`.
     pub is_still: bool,
 }
 
 impl Page {
-    pub(crate) fn new(title: &str, body: Markup) -> Self {
+    pub(crate) fn new(title: &str, body: Html) -> Self {
         Self { title: title.to_owned(), body, ..Self::default() }
     }
 }
 
-pub(crate) fn document(title: &str, body: Markup) -> Markup {
+pub(crate) fn document(title: &str, body: Html) -> Html {
     html! {
         (DOCTYPE)
         html lang="en" {
@@ -98,11 +98,11 @@ pub(crate) fn document(title: &str, body: Markup) -> Markup {
     }
 }
 
-pub(crate) fn brand() -> Markup {
+pub(crate) fn brand() -> Html {
     html! { img src=(assets::url("logo.svg")) alt="" width="26" height="26"; "Ottla" }
 }
 
-pub(crate) fn render(visit: &Visit, page: &Page) -> Markup {
+pub(crate) fn render(visit: &Visit, page: &Page) -> Html {
     let within = if page.within.is_empty() { visit.path() } else { &page.within };
     let is_in =
         |it: &&Section| within == it.href || (it.href != "/" && within.starts_with(it.href));
@@ -118,7 +118,8 @@ pub(crate) fn render(visit: &Visit, page: &Page) -> Markup {
                 (outage(visit))
                 div.title {
                     h1 { (super::name(&page.title)) }
-                    div #badges .badges data-live[!page.badges.0.is_empty()] { (page.badges) }
+                    @let has_badges = !page.badges.clone().into_string().is_empty();
+                    div #badges .badges data-live[has_badges] { (page.badges) }
                     div.actions { (page.actions) }
                 }
                 (page.body)
@@ -132,7 +133,7 @@ pub(crate) fn render(visit: &Visit, page: &Page) -> Markup {
     document(&page.title, body)
 }
 
-fn sidebar(visit: &Visit, current: Option<&Section>) -> Markup {
+fn sidebar(visit: &Visit, current: Option<&Section>) -> Html {
     let snapshot = visit.snapshot();
     let count = |section: &Section| match section.href {
         _ if snapshot.at_ms == 0 => None,
@@ -175,7 +176,7 @@ fn sidebar(visit: &Visit, current: Option<&Section>) -> Markup {
     }
 }
 
-fn bar(visit: &Visit, page: &Page, current: Option<&Section>) -> Markup {
+fn bar(visit: &Visit, page: &Page, current: Option<&Section>) -> Html {
     let problems = visit.problems();
     let health = match (&visit.observed.outage, problems.len()) {
         (Some(_), _) => super::status(Tone::Bad, "Unreachable"),
@@ -215,7 +216,7 @@ fn bar(visit: &Visit, page: &Page, current: Option<&Section>) -> Markup {
     }
 }
 
-fn outage(visit: &Visit) -> Markup {
+fn outage(visit: &Visit) -> Html {
     html! {
         div #outage data-live {
             @if let Some(reason) = &visit.observed.outage {
@@ -239,7 +240,7 @@ fn outage(visit: &Visit) -> Markup {
     }
 }
 
-fn dialogs() -> Markup {
+fn dialogs() -> Html {
     html! {
         dialog #goto aria-label="Go to" {
             form action="/goto" {

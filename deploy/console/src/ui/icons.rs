@@ -1,6 +1,6 @@
 //! The icons: strokes on a grid of 24 by 24.
 
-use maud::{Markup, Render, html};
+use maud::{Output, ToHtml, html};
 
 #[derive(Clone, Copy)]
 pub(crate) enum Icon {
@@ -33,8 +33,8 @@ pub(crate) enum Icon {
     File,
 }
 
-impl Render for Icon {
-    fn render(&self) -> Markup {
+impl ToHtml for Icon {
+    fn append_html_to(&self, output: &mut Output) {
         const CIRCLE: &str = "M3 12a9 9 0 1 0 18 0a9 9 0 1 0-18 0";
         let (base, path) = match self {
             Self::Overview => ("", "M3 12h4l3-7 4 14 3-7h4"),
@@ -68,6 +68,8 @@ impl Render for Icon {
             Self::Folder => ("", "M3 5h6l2 3h10v11H3z"),
             Self::File => ("", "M6 3h8l5 5v13H6zM14 3v5h5"),
         };
-        html! { svg.icon viewBox="0 0 24 24" aria-hidden="true" { path d={ (base) (path) } {} } }
+        output.push(html! {
+            svg.icon viewBox="0 0 24 24" aria-hidden="true" { path d={ (base) (path) } {} }
+        });
     }
 }

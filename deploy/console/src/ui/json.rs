@@ -1,17 +1,18 @@
 //! Shows JSON and other text with colours, marked search words, and visible control characters.
 //! Numbers keep their digits: they never pass through a float. Pure.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ottla_common::text::printable;
 use ottla_schemas::Json;
 
+use super::joined;
 use crate::text::{count_of, is_unprintable};
 
 /// Deeper values are shown on one line, which also bounds the recursion.
 const FOLDED_DEPTH_MAX: usize = 16;
 
 /// Text with `words` marked, in any ASCII case. `keeps_lines` leaves line feeds and tabs alone.
-pub(crate) fn marked(text: &str, words: &[&str], keeps_lines: bool) -> Markup {
+pub(crate) fn marked(text: &str, words: &[&str], keeps_lines: bool) -> Html {
     let mut found = Vec::new();
     if !words.is_empty() {
         let lower = text.to_ascii_lowercase();
@@ -21,37 +22,37 @@ pub(crate) fn marked(text: &str, words: &[&str], keeps_lines: bool) -> Markup {
         }
         found.sort_unstable();
     }
-    let (mut markup, mut done) = (Markup::default(), 0);
+    let (mut pieces, mut done) = (Vec::new(), 0);
     for (start, end) in found {
         if start >= done {
             let parts = [&text[done..start], &text[start..end]].map(|it| escaped(it, keeps_lines));
-            markup.0 += &html! { (parts[0]) mark { (parts[1]) } }.0;
+            pieces.push(html! { (parts[0]) mark { (parts[1]) } });
             done = end;
         }
     }
-    markup.0 += &escaped(&text[done..], keeps_lines).0;
-    markup
+    pieces.push(escaped(&text[done..], keeps_lines));
+    joined(&pieces)
 }
 
-fn escaped(text: &str, keeps_lines: bool) -> Markup {
+fn escaped(text: &str, keeps_lines: bool) -> Html {
     if printable(text) == text {
         return html! { (text) };
     }
-    let (mut markup, mut done) = (Markup::default(), 0);
+    let (mut pieces, mut done) = (Vec::new(), 0);
     for (at, c) in text.char_indices() {
         if is_unprintable(c) && !(keeps_lines && matches!(c, '\n' | '\t')) {
             let (before, end) = (&text[done..at], at + c.len_utf8());
-            markup.0 += &html! { (before) span.escape { (printable(&text[at..end])) } }.0;
+            pieces.push(html! { (before) span.escape { (printable(&text[at..end])) } });
             done = end;
         }
     }
-    markup.0 += &html! { (text[done..]) }.0;
-    markup
+    pieces.push(html! { (text[done..]) });
+    joined(&pieces)
 }
 
 /// Colours JSON by its tokens, so the text may be cut anywhere.
-pub(crate) fn coloured(text: &str, words: &[&str]) -> Markup {
-    let (bytes, mut markup, mut at) = (text.as_bytes(), Markup::default(), 0);
+pub(crate) fn coloured(text: &str, words: &[&str]) -> Html {
+    let (bytes, mut pieces, mut at) = (text.as_bytes(), Vec::new(), 0);
     let is_punctuation = |byte: u8| matches!(byte, b'{' | b'}' | b'[' | b']' | b',' | b':' | b' ');
     while at < bytes.len() {
         let (start, first) = (at, bytes[at]);
@@ -70,18 +71,17 @@ pub(crate) fn coloured(text: &str, words: &[&str]) -> Markup {
             if kind { "" } else { "n" }
         };
         let token = marked(&text[start..at], words, false);
-        markup.0 +=
-            &html! { @if class.is_empty() { (token) } @else { span.(class) { (token) } } }.0;
+        pieces.push(html! { @if class.is_empty() { (token) } @else { span.(class) { (token) } } });
     }
-    markup
+    joined(&pieces)
 }
 
 /// Indented, with objects and arrays that fold. An array of numbers stays on one line.
-pub(crate) fn tree(json: &Json, words: &[&str]) -> Markup {
+pub(crate) fn tree(json: &Json, words: &[&str]) -> Html {
     html! { div.json { (node(None, json, "", 0, words)) } }
 }
 
-fn node(key: Option<&str>, json: &Json, comma: &str, depth: usize, words: &[&str]) -> Markup {
+fn node(key: Option<&str>, json: &Json, comma: &str, depth: usize, words: &[&str]) -> Html {
     let (open, close, noun, members): (_, _, _, Vec<(Option<&str>, &Json)>) = match json {
         Json::Object(all) => {
             ("{", "}", "field", all.iter().map(|it| (Some(&*it.0), &it.1)).collect())
@@ -116,9 +116,9 @@ mod tests {
     use super::*;
 
     /// The text that a browser shows. Panics at a tag that is not one of ours.
-    fn shown(markup: &Markup) -> String {
+    fn shown(markup: Html) -> String {
         let mut text = String::new();
-        for (index, piece) in markup.0.split('<').enumerate() {
+        for (index, piece) in markup.into_string().split('<').enumerate() {
             let (tag, rest) =
                 if index == 0 { ("mark", piece) } else { piece.split_once('>').unwrap() };
             let name = tag.trim_start_matches('/').split(' ').next().unwrap();
@@ -140,15 +140,15 @@ mod tests {
             };
             let (text, words) = (some(12), [some(3), some(3)]);
             let words = [words[0].as_str(), words[1].as_str()];
-            assert_eq!(shown(&coloured(&text, &words)), printable(&text));
-            assert_eq!(shown(&marked(&text, &words, false)), printable(&text));
+            assert_eq!(shown(coloured(&text, &words)), printable(&text));
+            assert_eq!(shown(marked(&text, &words, false)), printable(&text));
         }
     }
 
     #[test]
     fn numbers_keep_their_digits_and_words_are_marked_in_any_case() {
         let json = Json::parse(r#"{"id":9007199254740993,"at":[1.10,"Köln"]}"#).unwrap();
-        let markup = tree(&json, &["KöL"]).0;
+        let markup = tree(&json, &["KöL"]).into_string();
         for part in [">9007199254740993<", ">1.10<", "<mark>Köl</mark>n"] {
             assert!(markup.contains(part), "{markup}");
         }

@@ -1,6 +1,6 @@
 //! Tables, and lists that the server filters, sorts and pages as the URL says.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::icons::Icon;
 use crate::limits::PAGE_ROWS;
@@ -36,7 +36,7 @@ impl Column {
 }
 
 /// A table whose head is not a fixed list of [`Column`]s.
-pub(crate) fn boxed(label: &str, head: Markup, rows: Markup) -> Markup {
+pub(crate) fn boxed(label: &str, head: Html, rows: Html) -> Html {
     html! {
         div.table tabindex="0" role="group" aria-label=(label) {
             table { thead { tr { (head) } } tbody { (rows) } }
@@ -44,7 +44,7 @@ pub(crate) fn boxed(label: &str, head: Markup, rows: Markup) -> Markup {
     }
 }
 
-pub(crate) fn table(label: &str, columns: &[Column], rows: Markup) -> Markup {
+pub(crate) fn table(label: &str, columns: &[Column], rows: Html) -> Html {
     let head = html! { @for it in columns { th class=(it.class) { span { (it.title) } } } };
     boxed(label, head, rows)
 }
@@ -124,7 +124,7 @@ impl<'a> Listing<'a> {
         })
     }
 
-    pub(crate) fn toolbar(&self, label: &str, more: Markup) -> Markup {
+    pub(crate) fn toolbar(&self, label: &str, more: Html) -> Html {
         html! {
             div.toolbar {
                 form.search data-filter role="search" action=(self.visit.path()) {
@@ -144,7 +144,7 @@ impl<'a> Listing<'a> {
         }
     }
 
-    fn heading(&self, column: Column) -> Markup {
+    fn heading(&self, column: Column) -> Html {
         let is_current = column.key == self.sort;
         let order = if self.is_descending { "descending" } else { "ascending" };
         let descends = if is_current { !self.is_descending } else { column.class == "num" };
@@ -163,7 +163,7 @@ impl<'a> Listing<'a> {
     }
 
     /// The table and its pager. Call [`Self::select`] first.
-    pub(crate) fn table(&self, label: &str, columns: &[Column], rows: Markup) -> Markup {
+    pub(crate) fn table(&self, label: &str, columns: &[Column], rows: Html) -> Html {
         if self.matching == 0 {
             let hint = match self.visit.parameter("q").trim() {
                 "" => "There is nothing to show in this view.".to_owned(),

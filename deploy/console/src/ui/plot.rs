@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use parking_lot::MutexGuard;
 
 use crate::history::{EventKind, History, Metric, Timeline};
@@ -30,7 +30,7 @@ fn range(visit: &Visit) -> usize {
     RANGES.iter().position(|(name, _)| *name == visit.parameter("range")).unwrap_or(0)
 }
 
-pub(crate) fn range_picker(visit: &Visit) -> Markup {
+pub(crate) fn range_picker(visit: &Visit) -> Html {
     let ranges = RANGES.map(|(name, _)| (name, visit.url_with(&[("range", name)])));
     super::tabs("segments", "Time range", &ranges, range(visit))
 }
@@ -84,7 +84,7 @@ impl<'a> Plotter<'a> {
     }
 
     /// The line and the area below it. Both break where values are unknown.
-    fn paths(&self, values: &[f64], top: f64) -> Markup {
+    fn paths(&self, values: &[f64], top: f64) -> Html {
         let (mut line, mut area, mut is_open) = (String::new(), String::new(), false);
         for (at_ms, value) in self.timeline.times_ms.iter().zip(values) {
             let (x, y) = (self.x(*at_ms), (HEIGHT - value / top * HEIGHT).round() as i64);
@@ -103,7 +103,7 @@ impl<'a> Plotter<'a> {
     }
 
     /// Nothing for a series that has been 0 throughout.
-    pub(crate) fn sparkline(&self, metric: Metric, name: &str) -> Markup {
+    pub(crate) fn sparkline(&self, metric: Metric, name: &str) -> Html {
         let values = self.history.values(&self.timeline, metric, name);
         let top = values.iter().copied().fold(0.0, f64::max);
         html! {
@@ -115,7 +115,7 @@ impl<'a> Plotter<'a> {
         }
     }
 
-    pub(crate) fn plot(&self, title: &str, format: fn(f64) -> String, lines: &[Line]) -> Markup {
+    pub(crate) fn plot(&self, title: &str, format: fn(f64) -> String, lines: &[Line]) -> Html {
         let Timeline { from_ms, to_ms, times_ms, .. } = &self.timeline;
         let all = lines.iter().flat_map(|line| &line.values);
         let top = ceiling(all.copied().fold(0.0, f64::max) * 1.05);

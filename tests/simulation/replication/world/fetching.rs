@@ -124,7 +124,7 @@ impl Link {
             link: self.id,
             number: self.next_request - 1,
             broker_epoch: self.broker_epoch,
-            unanswered: Some(self.credits.send()).filter(|_| self.is_pipelined),
+            unanswered: self.is_pipelined.then_some(self.credits.send()),
             report: if is_same {
                 Report::Unchanged
             } else {

@@ -128,7 +128,7 @@ fn named(common_name: &str) -> DistinguishedName {
 /// Sets the serial number and the dates, and returns the day of expiry. The certificate is valid
 /// from yesterday, for machines whose clocks are behind.
 fn set_validity(params: &mut CertificateParams, days: u16) -> anyhow::Result<Date> {
-    let today = Timestamp::now().to_zoned(TimeZone::UTC).date();
+    let today = Timestamp::now().to_zoned_datetime(TimeZone::UTC).date();
     let expires = today.checked_add(Span::new().days(days))?;
     let midnight = |date: Date| {
         let (month, day) = (date.month().unsigned_abs(), date.day().unsigned_abs());

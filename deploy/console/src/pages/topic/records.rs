@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ottla_operations::record_text::Encoding;
 use ottla_operations::search::{Order, SearchEvent};
 
@@ -34,10 +34,10 @@ const EXAMPLES: [(&str, &str); 10] = [
     ("eu OR us -test", "Either word, but not the last"),
 ];
 
-pub(super) async fn tab(visit: &Visit, topic: &TopicRow) -> Markup {
+pub(super) async fn tab(visit: &Visit, topic: &TopicRow) -> Html {
     // A refresh is only for the figures above.
     if visit.is_refresh() {
-        return Markup::default();
+        return Html::default();
     }
     html! {
         (controls(visit, topic))
@@ -52,7 +52,7 @@ pub(super) async fn tab(visit: &Visit, topic: &TopicRow) -> Markup {
     }
 }
 
-fn controls(visit: &Visit, topic: &TopicRow) -> Markup {
+fn controls(visit: &Visit, topic: &TopicRow) -> Html {
     let (path, chosen) = (links::topic(topic.name()), visit.parameter("partition"));
     let orders =
         query::ORDERS.map(|(name, label, _)| (label, query::url(visit, &path, &[("order", name)])));
@@ -113,7 +113,7 @@ fn controls(visit: &Visit, topic: &TopicRow) -> Markup {
     }
 }
 
-fn decoders(visit: &Visit) -> Markup {
+fn decoders(visit: &Visit) -> Html {
     html! {
         details.menu {
             summary.button { "Decode" }
@@ -138,7 +138,7 @@ fn decoders(visit: &Visit) -> Markup {
 }
 
 /// The script adds the fields of the records that are shown.
-fn column_menu(visit: &Visit) -> Markup {
+fn column_menu(visit: &Visit) -> Html {
     html! {
         details #columns .menu {
             summary.button { "Columns" }
@@ -162,7 +162,7 @@ fn column_menu(visit: &Visit) -> Markup {
     }
 }
 
-fn list(visit: &Visit, rows: Markup, ending: Markup) -> Markup {
+fn list(visit: &Visit, rows: Html, ending: Html) -> Html {
     let head = html! {
         th { "Time" }
         th.num { "Partition" }
@@ -175,7 +175,7 @@ fn list(visit: &Visit, rows: Markup, ending: Markup) -> Markup {
     html! { div #records { (boxed("Records", head, rows)) } div #ending { (ending) } }
 }
 
-async fn results(visit: &Visit, topic: &TopicRow) -> Outcome<Markup> {
+async fn results(visit: &Visit, topic: &TopicRow) -> Outcome<Html> {
     let options = query::options(visit, topic.name(), Some(PAGE_ROWS as u64))?;
     visit.check_reachable()?;
     let is_live = options.order == Order::Live;
@@ -190,25 +190,24 @@ async fn results(visit: &Visit, topic: &TopicRow) -> Outcome<Markup> {
             }
             noscript { (ui::note(Tone::Warning, "Searches and the live tail need JavaScript.")) }
             div #warnings {}
-            (list(visit, Markup::default(), Markup::default()))
+            (list(visit, Html::default(), Html::default()))
         });
     }
     let browsing = async {
         let _permit = visit.permits.record_reads.acquire().await;
         let mut search = query::start(visit, options).await?;
         let decoder = records::decoder(visit).await;
-        let (mut rows, mut warnings) = (Markup::default(), Markup::default());
+        let (mut rows, mut warnings) = (Vec::new(), Vec::new());
         while let Some(event) = search.next().await? {
             match event {
                 SearchEvent::Hit(hit) => {
-                    rows.0 +=
-                        &records::row(visit, decoder.as_ref(), topic.name(), &hit, &[]).await.0;
+                    rows.push(records::row(visit, decoder.as_ref(), topic.name(), &hit, &[]).await);
                 }
-                SearchEvent::Warning(text) => warnings.0 += &ui::note(Tone::Warning, &text).0,
+                SearchEvent::Warning(text) => warnings.push(ui::note(Tone::Warning, &text)),
                 SearchEvent::Progress(_) => {}
             }
         }
-        let has_none = rows.0.is_empty() && warnings.0.is_empty();
+        let has_none = rows.is_empty() && warnings.is_empty();
         if has_none && visit.parameter("cursor").is_empty() {
             let produce = visit.command("produce").argument(topic.name());
             let produce = produce.flag("--partition", visit.parameter("partition")).text();
@@ -217,7 +216,7 @@ async fn results(visit: &Visit, topic: &TopicRow) -> Outcome<Markup> {
             return Ok(ui::empty(Icon::Topic, "No records yet", hint, Some(&command)));
         }
         let ending = stream::ending(visit, topic.name(), &search);
-        Ok(html! { (warnings) (list(visit, rows, ending)) })
+        Ok(html! { (ui::joined(&warnings)) (list(visit, ui::joined(&rows), ending)) })
     };
     let timed_out = |_| Err(Failure::unavailable("the brokers did not send the records in time"));
     tokio::time::timeout(BROWSE_TIMEOUT, browsing).await.unwrap_or_else(timed_out)

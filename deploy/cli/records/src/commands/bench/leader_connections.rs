@@ -85,7 +85,7 @@ impl Budget {
             return 0;
         }
         let left = |left: u64| Some(left.saturating_sub(wanted));
-        let before = self.records.fetch_update(Ordering::Relaxed, Ordering::Relaxed, left);
+        let before = self.records.try_update(Ordering::Relaxed, Ordering::Relaxed, left);
         before.unwrap_or(0).min(wanted)
     }
 

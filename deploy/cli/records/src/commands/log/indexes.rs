@@ -186,7 +186,7 @@ fn batches_of(file: &Path, dump: IndexDump) -> anyhow::Result<Option<BTreeMap<i6
 /// Prints an index of aborted transactions.
 pub(super) fn dump_aborted(printer: &mut Printer, file: &Path) -> anyhow::Result<Option<String>> {
     let bytes = std::fs::read(file)?;
-    for entry in bytes.chunks_exact(ABORTED_ENTRY_SIZE) {
+    for entry in bytes.as_chunks::<ABORTED_ENTRY_SIZE>().0 {
         let mut entry = Bytes::copy_from_slice(entry);
         let version = entry.get_i16();
         let aborted = AbortedTxn::decode(&mut Reader::new(entry), version)?;

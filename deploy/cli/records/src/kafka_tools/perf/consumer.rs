@@ -191,8 +191,9 @@ impl Measurement<'_> {
 
     /// The totals at `to`, and the rates since `from`.
     fn print_line(&self, from: Mark, to: Mark) -> anyhow::Result<()> {
-        let time =
-            |at: Timestamp| at.to_zoned(TimeZone::system()).strftime(&self.date_format).to_string();
+        let time = |at: Timestamp| {
+            at.to_zoned_datetime(TimeZone::system()).strftime(&self.date_format).to_string()
+        };
         let start = match self.arguments.show_detailed_stats {
             true => format!("{}, 0", time(to.at)),
             false => format!("{}, {}", time(from.at), time(to.at)),

@@ -160,7 +160,7 @@ impl Shop {
     }
 
     pub(super) async fn run(mut self, access: &Access) {
-        for tick in 0_u64.. {
+        for tick in 0..=u64::MAX {
             tokio::time::sleep(TICK).await;
             // For example, somebody has deleted a topic, or aborted the transaction.
             if self.tick(access, tick).await.is_err() {
