@@ -39,10 +39,10 @@ fn programs() -> anyhow::Result<&'static Path> {
 }
 
 fn build_programs() -> anyhow::Result<PathBuf> {
-    // The test is target/<profile>/deps/<test>, so the programs are two folders up.
+    // The test is somewhere below target/<profile>, which has the programs and Cargo's lock.
     let test = std::env::current_exe()?;
-    let profile =
-        test.parent().and_then(Path::parent).context("the test is in no target folder")?;
+    let profile = test.ancestors().find(|folder| folder.join(".cargo-lock").exists());
+    let profile = profile.context("the test is in no target folder")?;
     let mut build = cargo();
     build.args(["build", "--quiet"]).current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(".."));
     if profile.ends_with("release") {
