@@ -14,6 +14,8 @@ mod payloads;
 mod shape;
 #[cfg(test)]
 mod tests;
+#[cfg(feature = "json-payloads")]
+mod unevaluated;
 
 use std::collections::{HashMap, HashSet};
 

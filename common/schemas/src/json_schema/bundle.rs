@@ -10,6 +10,7 @@ use std::collections::HashMap;
 use serde_json::{Map, Value, json};
 
 use super::documents::{Documents, Place, is_meta_schema};
+use super::unevaluated;
 use crate::ImportText;
 use crate::errors::{SchemaError, invalid, quoted};
 use crate::json::Json;
@@ -41,6 +42,9 @@ pub(super) fn bundle(
         if bundler.targets.len() + bundler.patterns > JSON_PARTS_MAX {
             return invalid(format!("it has more than {JSON_PARTS_MAX} definitions and patterns"));
         }
+    }
+    if unevaluated::is_too_deep(&definitions) {
+        return invalid("it is too complex for unevaluatedProperties or unevaluatedItems");
     }
     bundle["$defs"] = Value::Object(definitions);
     Ok((bundle, bundler.patterns))
@@ -103,8 +107,15 @@ impl<'a> Bundler<'a> {
     ) -> Result<Option<Value>, SchemaError> {
         let mut schema = |json: &'a Json| self.schema(&place.child(json), depth);
         Ok(Some(match (key, json) {
-            ("allOf" | "anyOf" | "oneOf" | "items", Json::Array(items)) if !items.is_empty() => {
+            ("allOf" | "items", Json::Array(items)) if !items.is_empty() => {
                 Value::Array(items.iter().map(schema).collect::<Result<_, _>>()?)
+            }
+            // The crate would analyse all that each branch refers to, but does not look into `then`.
+            ("anyOf" | "oneOf", Json::Array(items)) if !items.is_empty() => {
+                let hidden =
+                    |branch| Map::from_iter([("if".into(), true.into()), ("then".into(), branch)]);
+                let branches = items.iter().map(|json| schema(json).map(hidden).map(Value::Object));
+                Value::Array(branches.collect::<Result<_, _>>()?)
             }
             (
                 "properties" | "patternProperties" | "dependencies" | "dependentRequired"
@@ -116,7 +127,7 @@ impl<'a> Bundler<'a> {
                     let value =
                         if json.as_array().is_some() { plain(json)? } else { schema(json)? };
                     let is_pattern = key == "patternProperties";
-                    let mut name = if is_pattern { with_ascii_classes(name) } else { name.clone() };
+                    let mut name = if is_pattern { translated(name) } else { name.clone() };
                     // Two patterns may have become one text.
                     while is_pattern && members.contains_key(&name) {
                         name = format!("(?:{name})");
@@ -139,7 +150,7 @@ impl<'a> Bundler<'a> {
                 | "else",
                 Json::Object(_) | Json::Bool(_),
             ) => schema(json)?,
-            ("pattern", Json::String(pattern)) => Value::String(with_ascii_classes(pattern)),
+            ("pattern", Json::String(pattern)) => Value::String(translated(pattern)),
             (
                 "minimum" | "maximum" | "exclusiveMinimum" | "exclusiveMaximum" | "multipleOf"
                 | "minLength" | "maxLength" | "minItems" | "maxItems" | "minContains"
@@ -208,10 +219,11 @@ fn modern_keyword<'k>(place: &Place<'_>, key: &'k str) -> Option<&'k str> {
     })
 }
 
-/// Spells out `\d` and `\w`, which cover only ASCII in JSON Schema. The crate gives them all of
-/// Unicode in a pattern with look-around, and refuses a class such as `[\w-.]`. `\<` and `\>` are
-/// plain characters, and no word boundaries.
-fn with_ascii_classes(pattern: &str) -> String {
+/// Translates a pattern for `fancy-regex`. In JSON Schema, `\d` and `\w` cover only ASCII, `\s` has
+/// its own list, and `\<` and `\>` are plain characters. The crate's own translation refuses
+/// common classes such as `[\w-.]`.
+fn translated(pattern: &str) -> String {
+    const SPACES: &str = r"\t-\r\p{Zs}\x{2028}\x{2029}\x{feff}";
     let (mut out, mut characters) = (String::new(), pattern.chars());
     while let Some(character) = characters.next() {
         let escaped = if character == '\\' { characters.next() } else { None };
@@ -221,6 +233,14 @@ fn with_ascii_classes(pattern: &str) -> String {
             Some('D') => out.push_str("[^0-9]"),
             Some('w') => out.push_str("[0-9A-Za-z_]"),
             Some('W') => out.push_str("[^0-9A-Za-z_]"),
+            Some('s') => out.extend(["[", SPACES, "]"]),
+            Some('S') => out.extend(["[^", SPACES, "]"]),
+            Some('c') => match characters.next() {
+                Some(letter) if letter.is_ascii_alphabetic() => {
+                    out.push((letter as u8 % 32).into())
+                }
+                other => out.extend(['\\', 'c'].into_iter().chain(other)),
+            },
             Some(plain @ ('<' | '>')) => out.push(plain),
             Some(other) => out.extend(['\\', other]),
         }

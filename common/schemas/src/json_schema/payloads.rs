@@ -4,7 +4,7 @@
 use std::cell::Cell;
 use std::sync::OnceLock;
 
-use jsonschema::{Draft, Keyword, PatternOptions, ValidationError, Validator};
+use jsonschema::{Draft, Keyword, PatternOptions, PatternSyntax, ValidationError, Validator};
 use serde_json::Value;
 
 use super::JsonSchema;
@@ -61,8 +61,10 @@ impl JsonSchema {
 fn compile(text: &str, imports: &[ImportText<'_>]) -> Result<Box<Validator>, String> {
     let (schema, count) = bundle(text, imports).map_err(|error| error.to_string())?;
     let bytes_max = (PATTERNS_BYTES_MAX / count.max(1)).min(PATTERN_BYTES_MAX);
-    let patterns =
-        PatternOptions::fancy_regex().backtrack_limit(BACKTRACKS_MAX).size_limit(bytes_max);
+    let patterns = PatternOptions::fancy_regex()
+        .syntax(PatternSyntax::Engine)
+        .backtrack_limit(BACKTRACKS_MAX)
+        .size_limit(bytes_max);
     Budget::start(COMPILED_GUARDS_MAX);
     let options =
         jsonschema::options().with_draft(Draft::Draft201909).with_pattern_options(patterns);

@@ -228,6 +228,8 @@ fn patterns_mean_what_they_mean_in_json_schema() {
         (r"^(?=.*\d)\w{8,64}$", "password1", "password٣"),
         (r"^[\w-\.]+@\w+$", "a-b.c@d", "a,b@d"),
         (r"^\<\d+\>$", "<7>", "7"),
+        (r"^[[:alpha:]]+$", "abc", "a1"),
+        (r"^\s\S[\s,]\cJ$", r"\ufeff\u0085\u00a0\n", r"\u0085a \n"),
     ] {
         let schema = json(&format!("{{'pattern':'{}'}}", pattern.replace('\\', r"\\")));
         let check = |text: &str| schema.validate(&[], format!("\"{text}\"").as_bytes());
@@ -257,7 +259,26 @@ fn no_schema_makes_a_payload_check_run_away() {
         };
         let deep = format!("{}{}", "[".repeat(100), "]".repeat(100));
         let twice = "{'not':{'not':{'allOf':[{'items':{'$ref':'#'}},{'items':{'$ref':'#'}}]}}}";
+        let names = Vec::from_iter((0..40_000).map(|i| format!("'{i}'"))).join(",");
+        let branches = vec!["{'$ref':'#/$defs/a'}"; 10_000].join(",");
+        let wide =
+            format!("{{'$defs':{{'a':{{'required':[{names}]}}}},'anyOf':[{branches},true]}}");
+        // The chain's links are compiled from its end, and then followed from its start.
+        let links =
+            (0..900).map(|i| format!("'{i}':{{'allOf':[{{'$ref':'#/$defs/{}'}}]}},", i + 1));
+        let reversed = (0..900).rev().map(|i| format!("{{'$ref':'#/$defs/{i}'}}"));
+        let long = |first: &str| {
+            json(&format!(
+                "{{'$schema':'https://json-schema.org/draft/2020-12/schema','$defs':{{{}'900':true}},
+                  'allOf':[{{'properties':{{'b':{{'allOf':[{first}]}}}}}},
+                           {{'$ref':'#/$defs/0','unevaluatedProperties':{{'type':'number'}}}}]}}",
+                String::from_iter(links.clone())
+            ))
+        };
         for (schema, payload) in [
+            (long("true"), "{\"a\":1}"),
+            (long(&Vec::from_iter(reversed).join(",")), "{\"a\":1}"),
+            (json(&wide), "1"),
             (chain("{'allOf':[@,@]}", 60), "1"),
             (chain("{'allOf':[@,@],'unevaluatedProperties':false}", 60), "{\"a\":1}"),
             (chain("{'allOf':[@]}", 990), "1"),
@@ -267,6 +288,9 @@ fn no_schema_makes_a_payload_check_run_away() {
             let Err(error) = schema.validate(&[], payload.as_bytes()) else { continue };
             assert!(error.message.contains(" too "), "{error}");
         }
+        let inherited = chain("{'allOf':[@],'unevaluatedProperties':false}", 10);
+        assert_eq!(inherited.validate(&[], b"{}"), Ok(()));
+        assert!(!inherited.validate(&[], b"{\"a\":1}").unwrap_err().message.contains(" too "));
         let nested = json(&format!("{}false{}", "{'items':".repeat(199), "}".repeat(199)));
         assert!(nested.validate(&[], b"{").is_err());
     });
