@@ -233,11 +233,12 @@ impl Mover {
         Ok(plans)
     }
 
-    /// Warns when a plan meets its first obstacle. Their figures change with every round.
+    /// Warns when a plan meets more obstacles than before. Their figures change with every round.
     fn note_progress(&self, round: &Round) {
         let before = std::mem::replace(&mut *self.progress.lock(), round.progress.clone());
         for (goal, progress) in &round.progress {
-            if before.get(goal).is_none_or(|before| before.obstacles.is_empty()) {
+            let known = before.get(goal).map_or(0, |before| before.obstacles.len());
+            if progress.obstacles.len() > known {
                 progress.obstacles.iter().for_each(|obstacle| warn!("{goal} waits: {obstacle}"));
             }
         }

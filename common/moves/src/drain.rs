@@ -10,7 +10,7 @@ use ottla_common::types::BrokerId;
 use crate::limits::FILL_MARGIN_PERCENT;
 use crate::load::{BrokerLoad, Loads};
 use crate::obstacles::{Obstacle, Obstacles, names};
-use crate::queue::{Queue, ReadyMove};
+use crate::queue::{Queue, ReadyMove, obstacle_of};
 use crate::survey::{Availability, Ceiling, Survey, SurveyedPartition};
 
 #[derive(Clone, Copy, Debug)]
@@ -186,7 +186,8 @@ pub(crate) fn enqueue<'a>(
                     .extend((is_shared(to) && !is_shared(from)).then_some(partition));
                 staying.push(to);
                 if ceiling.follows_evictions {
-                    remainder.obstacles.add(Obstacle::Evictions(to), partition);
+                    let damage = obstacle_of(partition).filter(Obstacle::is_damage);
+                    remainder.obstacles.add(damage.unwrap_or(Obstacle::Evictions(to)), partition);
                     continue;
                 }
                 present.retain(|id| *id != from);

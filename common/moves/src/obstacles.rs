@@ -50,7 +50,7 @@ impl Obstacle {
         matches!(self, Self::Evictions(_) | Self::Reassigning)
     }
 
-    fn is_damage(&self) -> bool {
+    pub(crate) fn is_damage(&self) -> bool {
         matches!(self, Self::Flawed | Self::NoLeader | Self::Unmeasured)
     }
 }

@@ -128,7 +128,7 @@ impl<'a> Queue<'a> {
     }
 }
 
-fn obstacle_of(partition: &SurveyedPartition) -> Option<Obstacle> {
+pub(crate) fn obstacle_of(partition: &SurveyedPartition) -> Option<Obstacle> {
     if !partition.is_writable {
         Some(Obstacle::Flawed)
     } else if partition.leader.is_none() {

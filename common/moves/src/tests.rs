@@ -221,6 +221,15 @@ fn nothing_waits_for_the_evictions_of_a_replica_that_cannot_move() {
 }
 
 #[test]
+fn a_wait_for_evictions_hides_no_damage() {
+    let mut site = Site::new("aa", &[&[1], &[1]]);
+    site.broker(2).disks[0].free_bytes = 22 * GB;
+    site.survey.partitions[0].logs = uploaded(GB);
+    site.survey.partitions[1].is_writable = false;
+    assert!(site.drain(1).unwrap().unwrap().contains("the znodes of t-1 are damaged"));
+}
+
+#[test]
 fn a_replica_that_waits_for_evictions_does_not_hold_up_another_of_its_partition() {
     let mut site = Site::new("abab", &[&[1, 4], &[1, 2]]);
     site.broker(3).disks[0].free_bytes = 22 * GB;
