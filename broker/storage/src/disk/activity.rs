@@ -3,7 +3,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
-use parking_lot::Mutex;
+use parking_lot::FairMutex;
 
 use super::bad_blocks::BadFiles;
 use super::sync_times::SyncTimes;
@@ -68,7 +68,8 @@ pub(crate) struct DiskActivity {
     pub bad_files: BadFiles,
     /// Whether a step of write-back has failed. Held during each call of a step, and taken before
     /// the lock of its file.
-    pub has_failed_write_back: Mutex<bool>,
+    /// The lock is fair, because the write-back takes it again at once while it is behind.
+    pub has_failed_write_back: FairMutex<bool>,
 }
 
 #[cfg(test)]

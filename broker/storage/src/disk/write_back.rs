@@ -11,7 +11,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use ottla_common::platform::platform;
-use parking_lot::Mutex;
+use parking_lot::{FairMutex, Mutex};
 
 use super::activity::DiskActivity;
 use super::background::pace::{AGE_BYTES_MAX, FILE_BYTES_MIN, PIECE_BYTES_MIN, STEP_BYTES_MAX};
@@ -55,12 +55,13 @@ pub(super) struct WriteBack {
     activity: Arc<DiskActivity>,
     unwritten: Mutex<Unwritten>,
     /// Why data was lost. Held while waiting for the disk.
-    failure: Mutex<Option<String>>,
+    /// The lock is fair, so that others get it between the steps of a sync.
+    failure: FairMutex<Option<String>>,
 }
 
 impl WriteBack {
     pub(super) fn new(slot: Arc<Slot>, activity: Arc<DiskActivity>) -> Self {
-        Self { slot, activity, unwritten: Mutex::default(), failure: Mutex::default() }
+        Self { slot, activity, unwritten: Mutex::default(), failure: FairMutex::default() }
     }
 
     /// Returns whether the caller has to queue the file.

@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use ottla_common::tasks;
-use parking_lot::{Condvar, Mutex, MutexGuard};
+use parking_lot::{Condvar, FairMutex, FairMutexGuard, Mutex, MutexGuard};
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 
@@ -85,7 +85,7 @@ pub(crate) struct JournalCommitter {
     commit_due: Condvar,
     upkeep: JournalUpkeep,
     /// Held during a commit.
-    buffer: Mutex<CommitBuffer>,
+    buffer: FairMutex<CommitBuffer>,
     /// How long the slowest of the recent commits took.
     recent_commit_us: AtomicU64,
 }
@@ -99,7 +99,7 @@ impl JournalCommitter {
             fallback,
             work: Mutex::default(),
             commit_due: Condvar::new(),
-            buffer: Mutex::default(),
+            buffer: FairMutex::default(),
             recent_commit_us: AtomicU64::new(0),
         }
     }
@@ -201,7 +201,7 @@ impl JournalCommitter {
         self.commit_waiting(self.buffer.lock());
     }
 
-    fn commit_waiting(&self, buffer: MutexGuard<'_, CommitBuffer>) {
+    fn commit_waiting(&self, buffer: FairMutexGuard<'_, CommitBuffer>) {
         let logs = std::mem::take(&mut self.work.lock().logs);
         let mut rest = self.commit_some(buffer, &logs);
         while !rest.is_empty() {
@@ -212,7 +212,7 @@ impl JournalCommitter {
     /// Makes one commit. Returns the logs that it had no room for.
     fn commit_some<'a>(
         &self,
-        mut buffer: MutexGuard<'_, CommitBuffer>,
+        mut buffer: FairMutexGuard<'_, CommitBuffer>,
         logs: &'a [Arc<Log>],
     ) -> &'a [Arc<Log>] {
         // With too many files open, logs bypass the journal: segments with journaled batches cannot
