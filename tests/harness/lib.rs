@@ -15,3 +15,7 @@ pub mod polling;
 pub mod process;
 pub mod proxy;
 pub mod raw;
+
+// Only a benchmark uses it, but a dev-dependency cannot be optional.
+#[cfg(feature = "criterion")]
+use criterion as _;
