@@ -110,7 +110,7 @@ impl<'a> Bundler<'a> {
             ("allOf" | "items", Json::Array(items)) if !items.is_empty() => {
                 Value::Array(items.iter().map(schema).collect::<Result<_, _>>()?)
             }
-            // The crate would analyse all that each branch refers to, but does not look into `then`.
+            // The crate analyses all that a branch refers to, unless that is under `then`.
             ("anyOf" | "oneOf", Json::Array(items)) if !items.is_empty() => {
                 let hidden =
                     |branch| Map::from_iter([("if".into(), true.into()), ("then".into(), branch)]);

@@ -269,7 +269,8 @@ fn no_schema_makes_a_payload_check_run_away() {
         let reversed = (0..900).rev().map(|i| format!("{{'$ref':'#/$defs/{i}'}}"));
         let long = |first: &str| {
             json(&format!(
-                "{{'$schema':'https://json-schema.org/draft/2020-12/schema','$defs':{{{}'900':true}},
+                "{{'$schema':'https://json-schema.org/draft/2020-12/schema',
+                  '$defs':{{{}'900':true}},
                   'allOf':[{{'properties':{{'b':{{'allOf':[{first}]}}}}}},
                            {{'$ref':'#/$defs/0','unevaluatedProperties':{{'type':'number'}}}}]}}",
                 String::from_iter(links.clone())
