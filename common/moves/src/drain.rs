@@ -4,10 +4,10 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use ottla_common::cluster_tree::{Goal, MovePlan, MovePlans, PlanState};
+use ottla_common::cluster_tree::{Goal, MovePlan, MovePlans, PartitionKey, PlanState};
 use ottla_common::types::BrokerId;
 
-use crate::limits::FILL_MARGIN_PERCENT;
+use crate::limits::{FILL_MARGIN_PERCENT, PLACEMENT_RETRIES};
 use crate::load::{BrokerLoad, Loads};
 use crate::obstacles::{Obstacle, Obstacles, names};
 use crate::queue::{Queue, ReadyMove, obstacle_of};
@@ -57,7 +57,8 @@ pub fn begin(survey: &Survey, before: &MovePlans, new: NewDrain) -> Result<Begun
         let mut queue = Queue::new(plans);
         let healing = plans.running().map(|plan| plan.goal).filter(|goal| goal.is_healing());
         let replaced = healing.filter_map(Goal::emptied_broker).collect();
-        enqueue(survey, plans, &replaced, &mut loads.clone(), &mut queue);
+        // It needs room in the usual order, so that the rounds have other orders left.
+        place(survey, plans, &replaced, &BTreeSet::new(), &mut loads.clone(), &mut queue);
         queue
     });
     for other in drained.into_iter().map(Goal::Drain) {
@@ -128,12 +129,42 @@ fn is_candidate(id: BrokerId, load: &BrokerLoad<'_>, drained: &BTreeSet<BrokerId
         && !drained.contains(&id)
 }
 
-/// Adds the rest of all drains and replacements: first the partitions with the fewest copies, then
-/// the largest, which are the hardest to fit.
+/// Adds the rest of all drains and replacements. Moves do not start in the order in which they were
+/// placed, so a later round can choose differently and run out of room. The partitions that are
+/// left over then choose first, if that makes all fit.
 pub(crate) fn enqueue<'a>(
     survey: &'a Survey,
     plans: &MovePlans,
     replaced: &BTreeSet<BrokerId>,
+    loads: &mut Loads<'a>,
+    queue: &mut Queue<'a>,
+) {
+    let before = (loads.clone(), queue.clone());
+    let mut first = BTreeSet::new();
+    place(survey, plans, replaced, &first, loads, queue);
+    let mut left_over = queue.lacking_room();
+    for _ in 0..PLACEMENT_RETRIES {
+        if left_over.is_subset(&first) {
+            return;
+        }
+        first.append(&mut left_over);
+        let (mut new_loads, mut new_queue) = before.clone();
+        place(survey, plans, replaced, &first, &mut new_loads, &mut new_queue);
+        left_over = new_queue.lacking_room();
+        if left_over.is_empty() {
+            new_queue.ready.sort_by_key(|ready| ready.partition.complete.len());
+            (*loads, *queue) = (new_loads, new_queue);
+        }
+    }
+}
+
+/// Takes the partitions in `first`, then those with the fewest copies, and then the largest, which
+/// are the hardest to fit.
+fn place<'a>(
+    survey: &'a Survey,
+    plans: &MovePlans,
+    replaced: &BTreeSet<BrokerId>,
+    first: &BTreeSet<PartitionKey>,
     loads: &mut Loads<'a>,
     queue: &mut Queue<'a>,
 ) {
@@ -150,7 +181,9 @@ pub(crate) fn enqueue<'a>(
         partition.replicas.iter().chain(&partition.removing).any(|id| is_drained(&id))
     });
     let mut concerned: Vec<_> = concerned.collect();
-    concerned.sort_by_key(|partition| (partition.complete.len(), Reverse(partition.bytes)));
+    concerned.sort_by_key(|partition| {
+        (!first.contains(&partition.key), partition.complete.len(), Reverse(partition.bytes))
+    });
     for partition in concerned {
         for &from in partition.removing.iter().filter(is_drained) {
             let is_foreign = !queue.is_taken(partition);

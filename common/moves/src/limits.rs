@@ -68,3 +68,6 @@ pub(crate) const CRASH_LOOP_STARTS_MIN: u32 = 5;
 
 /// A run of this length ends a crash loop, or one of the replacement's delay if that is shorter.
 pub(crate) const LASTING_RUN_MS: u64 = 5 * 60_000;
+
+/// How many other orders a round tries if the replicas of its drains do not all fit.
+pub(crate) const PLACEMENT_RETRIES: usize = 4;

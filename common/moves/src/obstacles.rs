@@ -92,6 +92,10 @@ impl<'a> Obstacles<'a> {
         self.first(loads, is_of_brokers).map_or(Ok(()), Err)
     }
 
+    pub(crate) fn lacking_room(&self) -> &[&'a SurveyedPartition] {
+        self.partitions.get(&Obstacle::NoRoom).map_or(&[], Vec::as_slice)
+    }
+
     /// How many partitions cannot be copied to any broker.
     pub(crate) fn count_damaged(&self) -> usize {
         let damaged = self.partitions.iter().filter(|(found, _)| found.is_damage());

@@ -78,6 +78,11 @@ impl<'a> Queue<'a> {
         self.taken.contains(&partition.key)
     }
 
+    pub(crate) fn lacking_room(&self) -> BTreeSet<PartitionKey> {
+        let held = self.remainders.values().flat_map(|each| each.obstacles.lacking_room());
+        held.map(|partition| partition.key).collect()
+    }
+
     /// Keeps further moves away from these partitions.
     pub(crate) fn exclude(&mut self, partitions: impl Iterator<Item = PartitionKey>) {
         self.taken.extend(partitions);

@@ -59,7 +59,14 @@ fn print_times(what: &str, mut times: Vec<Duration>) {
 #[test]
 fn moves_end_within_their_limits_and_cost_no_copy() -> anyhow::Result<()> {
     let mut totals = Totals::default();
-    for seed in ottla_testing::seeds(60, 2000).chain([469, 152_146_660, 152_151_903, 152_160_270]) {
+    for seed in ottla_testing::seeds(60, 2000).chain([
+        469,
+        152_146_660,
+        152_151_903,
+        152_160_270,
+        152_203_244,
+        478_089_340,
+    ]) {
         Run::new(seed, Size::Small, &mut totals).play().with_context(|| format!("seed {seed}"))?;
     }
     Ok(())
