@@ -75,7 +75,7 @@ fn moves_end_within_their_limits_and_cost_no_copy() -> anyhow::Result<()> {
 #[test]
 fn healing_ends_and_moves_nothing_while_nothing_is_wrong() -> anyhow::Result<()> {
     let mut totals = Totals::default();
-    for seed in ottla_testing::seeds(20, 1000).chain([32, 760_905_109, 167_464_071]) {
+    for seed in ottla_testing::seeds(20, 1000).chain([32, 760_905_109, 167_464_071, 661_127_011]) {
         let run = Run::new(seed, Size::Small, &mut totals);
         run.play_healing().with_context(|| format!("seed {seed}"))?;
     }

@@ -134,7 +134,11 @@ impl Run<'_> {
 
     fn placement(&self) -> Placement<'_> {
         let cluster = &self.cluster;
-        let mut used = cluster.log_bytes(|held, _| held.lasting_bytes());
+        // A copy that is under way needs room for the segments of the bucket too.
+        let mut used = cluster.log_bytes(|held, log| {
+            let is_copy = held.state.adding.contains(&log.broker);
+            if is_copy { held.bytes - log.evictable_bytes } else { held.lasting_bytes() }
+        });
         let volumes = cluster.brokers.iter().flat_map(|broker| &broker.volumes);
         used.iter_mut()
             .flatten()
