@@ -426,6 +426,9 @@ fn gauges(pages: &BrokerPages) -> Vec<GaugeFigure> {
         ("unread_reply_bytes", "Memory held by replies that clients have not read", {
             parts.unread.size() as f64
         }),
+        ("recent_batch_bytes", "Memory held by new batches for the journal and the followers", {
+            parts.replicas.logs().recent_memory().used() as f64
+        }),
         ("request_bytes", "Memory held by requests in flight", pages.requests.used() as f64),
         ("requests_without_memory", "Requests waiting for memory", pages.requests.waiting() as f64),
     ]

@@ -185,6 +185,11 @@ impl FollowerSession {
         self.id
     }
 
+    /// 0 until it is known.
+    pub(crate) fn round_trip_ms(&self) -> u64 {
+        self.state.lock().window.round_trip_ms()
+    }
+
     /// Applies the partitions of a fetch. Returns the epoch that the next one must carry, or
     /// INVALID_FETCH_SESSION_EPOCH if this is not the next fetch of the session.
     pub(crate) fn begin(

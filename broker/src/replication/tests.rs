@@ -2,6 +2,7 @@
 
 mod clocks;
 mod cold_reads;
+mod lazy_flush;
 mod rejoining;
 mod retries;
 mod tombstones;
@@ -23,7 +24,7 @@ use ottla_protocol::records::{BatchBuilder, BatchOptions};
 use ottla_storage::disk::files::{FaultHook, FileOperation, FileSystem, Verdict};
 use ottla_storage::error::StorageError;
 use ottla_storage::formats::leader_epochs::EpochEnd;
-use ottla_storage::log::{AppendOrigin, LeaderAppend, Log};
+use ottla_storage::log::{AppendOrigin, Keep, LeaderAppend, Log};
 use ottla_storage::log_config::LogConfig;
 use ottla_storage::log_manager::{LogManager, LogManagerConfig};
 use tokio::time::Instant;
@@ -93,6 +94,7 @@ fn append_one(log: &Log) {
         now_ms: 1,
         verification,
         may_reuse_sequence: false,
+        keep: Keep::Never,
     };
     log.append_as_leader(builder.build().unwrap(), append).unwrap();
 }
@@ -383,7 +385,10 @@ pub(crate) fn followed(folder: &tempfile::TempDir) -> Arc<Partition> {
 
 /// As [`followed`], with this lease.
 pub(crate) fn leased(folder: &tempfile::TempDir, lease: Lease) -> Arc<Partition> {
-    let logs = logs_in(folder);
+    partition_in(logs_in(folder), lease)
+}
+
+fn partition_in(logs: Arc<LogManager>, lease: Lease) -> Arc<Partition> {
     let topic_partition = TopicPartition::new("t", 0);
     let topic_id = TopicId::random().unwrap();
     let log = logs.get_or_create(&topic_partition, topic_id, Arc::default(), 0).unwrap();
@@ -441,6 +446,7 @@ async fn records_are_deleted_when_every_in_sync_replica_has_deleted_them() {
     let follower_starts_at = |log_start_offset| {
         let position = FollowerPosition {
             cleaned_offset: 0,
+            round_trip_ms: 0,
             follower: (BrokerId(2), BrokerEpoch(1)),
             current_leader_epoch: 0,
             last_fetched_epoch: 0,

@@ -17,6 +17,20 @@ const _: () = assert!(LOG_FILES_DIVISOR < IDLE_FILES_DIVISOR);
 /// busy; a stalled one leaves threads for the others.
 pub(crate) const DISK_READS_MAX: usize = 32;
 
+/// The newest batches of all logs stay in one part in this many of the memory, within the bounds
+/// below. A second of a fast disk's writes is enough, since commits take milliseconds.
+pub(crate) const RECENT_MEMORY_DIVISOR: u64 = 64;
+pub(crate) const RECENT_MEMORY_MIN: usize = 2 << 20;
+pub(crate) const RECENT_MEMORY_MAX: usize = 64 << 20;
+
+/// One log's part of that, so that a log whose commits are stuck leaves memory to the others.
+pub(crate) const RECENT_LOG_BYTES_MAX: usize = 1 << 20;
+
+/// A larger append is not kept, and a larger read uses the file: the copy would cost more than the
+/// system calls that it saves.
+pub(crate) const RECENT_APPEND_BYTES_MAX: usize = 192 << 10;
+const _: () = assert!(2 * RECENT_APPEND_BYTES_MAX < RECENT_LOG_BYTES_MAX);
+
 /// A disk fails widely if it has bad blocks in more files than this within [`BAD_FILES_PERIOD`].
 /// Single bad sectors stay far below that, and a dead disk must not have all its files rewritten.
 pub(crate) const BAD_FILES_MAX: usize = 10;

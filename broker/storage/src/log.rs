@@ -44,6 +44,7 @@ pub mod key_lookup;
 pub(crate) mod leader_epoch_cache;
 pub(crate) mod placeholders;
 pub mod producers;
+mod read_bytes;
 pub mod reader;
 mod retention;
 pub(crate) mod segments;
@@ -57,11 +58,11 @@ mod written_start;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use ottla_common::types::{TopicId, TopicPartition};
-use ottla_protocol::wire::FileRegion;
 use ottla_retention::holds::Holds;
 use parking_lot::{Mutex, MutexGuard};
 
@@ -71,8 +72,8 @@ use super::offsets::{LogOffsets, OffsetTracker};
 use super::segment::Segment;
 use crate::dir::log_dirs::LogDir;
 use crate::disk::files::Syncing;
-use crate::disk::page_cache;
 use crate::formats::leader_epochs::{EpochEnd, LeaderEpochs};
+pub use crate::segment::recent_batches::Keep;
 use crate::segment::timestamps::{TimestampSearch, TimestampedOffset};
 pub use append_validation::AppendOrigin;
 use append_validation::validate_for_leader;
@@ -296,11 +297,12 @@ impl Log {
         &self,
         records: Bytes,
         now_ms: i64,
+        keep: Keep,
     ) -> Result<AppendInfo, AppendError> {
         self.folder.check_usable()?;
         let batches = follower_batches(records)?;
         let config = self.config();
-        self.writer()?.append_as_follower(&batches, &config, now_ms)
+        self.writer()?.append_as_follower(&batches, &config, now_ms, keep)
     }
 
     /// Whole batches from an offset on. Never waits for an append.
@@ -327,30 +329,6 @@ impl Log {
             aborted = reader::aborted_transactions(&segments, request.offset, read.next_offset);
         }
         Ok(CommittedRead { read, aborted })
-    }
-
-    /// Copies a region that [`Log::read`] has found, or a part of it.
-    pub fn copy_region(&self, region: &FileRegion) -> Result<Bytes, StorageError> {
-        reader::read_region(region).map_err(|error| self.read_failed(region, error))
-    }
-
-    /// Makes sure that a region is in the page cache, from which it can be sent without a wait.
-    pub fn cache_region(&self, region: &FileRegion) -> Result<(), StorageError> {
-        page_cache::load(region).map_err(|error| self.read_failed(region, error))
-    }
-
-    fn read_failed(&self, region: &FileRegion, mut error: std::io::Error) -> StorageError {
-        if error.kind() != std::io::ErrorKind::WouldBlock {
-            let segments = self.segments.load();
-            let Some(segment) = segments.iter().find(|it| it.file().is_open_as(&region.file))
-            else {
-                let what = format!("a segment that has left the log cannot be read: {error}");
-                let path = self.folder().to_owned();
-                return self.folder.read_failed(StorageError::Corrupt { path, what });
-            };
-            error = segment.file().read_failed(error);
-        }
-        self.folder.read_failed(StorageError::io("read", self.folder())(error))
     }
 
     /// Returns the log start offset.
@@ -446,9 +424,10 @@ impl Log {
     /// Moves the high watermark forward, at most to the log's end, and returns it. Only truncation
     /// moves it back.
     pub fn set_high_watermark(&self, high_watermark: i64) -> i64 {
-        let high_watermark = self.offsets.advance_high_watermark(high_watermark);
-        self.transactions.advance_high_watermark(high_watermark);
-        high_watermark
+        let offsets = self.offsets.advance_high_watermark(high_watermark);
+        self.transactions.advance_high_watermark(offsets.high_watermark);
+        self.segments.active().recent().release(&offsets);
+        offsets.high_watermark
     }
 
     /// `read_committed` consumers read up to here: to the high watermark, or to the start of the
@@ -682,6 +661,12 @@ impl Log {
 
     pub(crate) fn unflushed_records(&self) -> i64 {
         self.sync.unflushed_records()
+    }
+
+    /// How long a small flush takes when it has the disk to itself; `None` until the journal has
+    /// measured that.
+    pub fn flush_time(&self) -> Option<Duration> {
+        Some(self.dir().journal().speed().commit_time()).filter(|time| !time.is_zero())
     }
 
     /// Whether `flush.ms` asks for a flush now.

@@ -36,6 +36,7 @@ use super::trusted_clock::TrustedClock;
 use crate::dir::log_dirs::LogDir;
 use crate::dir::{completed_moves, ownership};
 use crate::flush::flusher::Flusher;
+use crate::segment::recent_batches::RecentMemory;
 
 /// Called once when a directory fails, on a thread of its own, with the partitions in it.
 pub type FailureListener = Arc<dyn Fn(&Arc<LogDir>, Vec<TopicPartition>) + Send + Sync>;
@@ -288,6 +289,10 @@ impl LogManager {
 
     pub fn panics(&self) -> &PanicAlarm {
         &self.config.panics
+    }
+
+    pub fn recent_memory(&self) -> &RecentMemory {
+        &self.config.recent_memory
     }
 
     pub fn flusher(&self) -> &Flusher {

@@ -10,6 +10,7 @@ use super::cleaner::CleanerConfig;
 use super::log_config::LogConfig;
 use super::trusted_clock::TrustedClock;
 use crate::disk::files::FileSystem;
+use crate::segment::recent_batches::RecentMemory;
 
 #[derive(Clone, Debug)]
 pub struct LogManagerConfig {
@@ -37,6 +38,7 @@ pub struct LogManagerConfig {
     pub retention_check_interval_ms: i64,
     pub cleaner: CleanerConfig,
     pub file_system: FileSystem,
+    pub recent_memory: Arc<RecentMemory>,
     /// Decides whether records may be deleted by their age.
     pub clock: Arc<TrustedClock>,
     /// Raised if a thread panics that the logs cannot do without.
@@ -60,6 +62,7 @@ impl LogManagerConfig {
             retention_check_interval_ms: 5 * 60 * 1000,
             cleaner: CleanerConfig::default(),
             file_system: FileSystem::real(),
+            recent_memory: Arc::new(RecentMemory::of_this_machine()),
             clock: Arc::default(),
             panics: PanicAlarm::default(),
         }

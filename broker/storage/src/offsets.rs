@@ -126,11 +126,10 @@ impl OffsetTracker {
     }
 
     /// Moves the high watermark forward, at most to the log's end. Only truncation moves it back.
-    pub(crate) fn advance_high_watermark(&self, high_watermark: i64) -> i64 {
-        let offsets = self.update(|offsets| {
+    pub(crate) fn advance_high_watermark(&self, high_watermark: i64) -> LogOffsets {
+        self.update(|offsets| {
             offsets.high_watermark = offsets.high_watermark.max(high_watermark.min(offsets.end));
-        });
-        offsets.high_watermark
+        })
     }
 
     /// Everything that the log had when `before` was read is on disk in the segment files.

@@ -14,6 +14,7 @@ pub(crate) mod index_file;
 pub(crate) mod key_index;
 pub(crate) mod known_batches;
 pub(crate) mod offset_index;
+pub mod recent_batches;
 pub(crate) mod state;
 pub(crate) mod time_index;
 pub mod timestamps;
@@ -32,7 +33,8 @@ use key_index::KeyIndexState;
 use known_batches::KnownBatches;
 use offset_index::OffsetIndex;
 use ottla_protocol::record_batch::BatchHeader;
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{Mutex, MutexGuard, RwLock};
+use recent_batches::RecentBatches;
 use state::{SegmentIndexes, SegmentState};
 use time_index::TimeIndex;
 
@@ -87,6 +89,8 @@ pub struct Segment {
     state: RwLock<SegmentState>,
     /// The positions at which the next fetches probably begin. Locked after `state`.
     known: Mutex<KnownBatches>,
+    /// Locked after `state`.
+    recent: Mutex<RecentBatches>,
     /// The indexes are on disk. The recovery point may not pass them before.
     indexes_synced: AtomicBool,
     /// Kept while the segment is closed. Locked after `state`.
@@ -128,6 +132,7 @@ impl Segment {
             file,
             state: RwLock::new(SegmentState::new(indexes, base_offset, now_ms)),
             known: Mutex::default(),
+            recent: Mutex::default(),
             indexes_synced: AtomicBool::new(false),
             fingerprint: Mutex::default(),
             damage,
@@ -222,6 +227,10 @@ impl Segment {
         &self.state
     }
 
+    pub(crate) fn recent(&self) -> MutexGuard<'_, RecentBatches> {
+        self.recent.lock()
+    }
+
     pub fn size(&self) -> u64 {
         self.state.read().size
     }
@@ -284,14 +293,14 @@ impl Segment {
     }
 
     /// Writes batches at the end: all of them or, if it fails, none, unless the failure says that
-    /// it could not be undone.
+    /// it could not be undone. Returns the position of the first.
     pub fn append(
         &self,
         headers: &[BatchHeader],
         buffers: &mut [IoSlice<'_>],
         index_interval_bytes: u32,
-    ) -> Result<(), AppendFailure> {
-        let (position, is_loaded) = {
+    ) -> Result<u64, AppendFailure> {
+        let (start, is_loaded) = {
             let state = self.state.read();
             (state.size, state.is_loaded())
         };
@@ -299,19 +308,19 @@ impl Segment {
             // The segment was closed, and the one that was to follow could not be created.
             self.activate().map_err(|source| AppendFailure { source, is_undone: true })?;
         }
-        self.file.append_at(buffers, position)?;
+        self.file.append_at(buffers, start)?;
         let mut state = self.state.write();
         if let Some(&header) = headers.first() {
-            self.known.lock().note_append(ScannedBatch { position, header });
+            self.known.lock().note_append(ScannedBatch { position: start, header });
         }
-        let mut position = position;
+        let mut position = start;
         for header in headers {
             // Index entries go to memory, which does not fail.
             let added = state.add_batch(header, position, index_interval_bytes);
             added.map_err(|source| AppendFailure { source, is_undone: false })?;
             position += header.size_bytes() as u64;
         }
-        Ok(())
+        Ok(start)
     }
 
     /// Adds an aborted transaction whose marker is in this segment.
@@ -322,6 +331,7 @@ impl Segment {
     /// Writes intact batches over as many damaged bytes. A crash meanwhile leaves them damaged.
     pub(crate) fn overwrite(&self, position: u64, batches: &[u8]) -> io::Result<()> {
         let modified_ms = self.file_system.modified_ms(self.file.path())?;
+        self.recent().clear();
         self.file.write_all_at(batches, position)?;
         self.file.sync_data()?;
         // Retention uses the file's time where records have no timestamps.
@@ -482,6 +492,7 @@ impl Segment {
         let cut = self.tail_from(offset)?;
         self.activate().map_err(self.error("load the indexes of"))?;
         let mut state = self.state.write();
+        self.recent().clear();
         if let Some(cut) = &cut {
             discard.tail(&self.file, cut.positions.start, cut.offsets.clone())?;
             let mut damage = self.damage();
@@ -514,6 +525,7 @@ impl Segment {
         let mut state = self.state.write();
         *self.fingerprint.lock() = None;
         self.known.lock().forget_append();
+        self.recent().clear();
         state.aborted.complete(&self.file_system)?;
         let max = state.max;
         state.time_index.entries_mut().load()?;
@@ -526,10 +538,6 @@ impl Segment {
     /// Whether a flush has to sync the file, if the log is synced up to `synced_offset`.
     pub(crate) fn needs_sync(&self, synced_offset: i64) -> bool {
         self.end_offset() > synced_offset || self.file.has_unsynced_writes()
-    }
-
-    pub(crate) fn sync_data(&self) -> io::Result<()> {
-        self.file.sync_data()
     }
 
     /// Syncs the indexes of a closed segment, once.

@@ -24,6 +24,7 @@ mod open_files;
 mod power;
 mod prepending;
 mod reading;
+mod recent_batches;
 mod recovery;
 mod repair;
 mod search;
@@ -51,13 +52,14 @@ use ottla_testing::folder;
 use parking_lot::Mutex;
 
 use super::error::{AppendError, StorageError};
-use super::log::{AppendInfo, AppendOrigin, LeaderAppend, Log};
+use super::log::{AppendInfo, AppendOrigin, Keep, LeaderAppend, Log};
 use super::log_config::LogConfig;
 use crate::dir::log_dirs::LogDir;
 use crate::dir::open_options::OpenOptions;
 use crate::disk::files::Syncing;
 use crate::disk::files::{FaultHook, FileOperation, FileSystem, Verdict};
 use crate::log::reader::{LogReadRequest, read_region};
+use crate::segment::recent_batches::RecentMemory;
 
 const NOW_MS: i64 = 1_700_000_000_000;
 
@@ -96,7 +98,7 @@ impl Fixture {
     }
 
     fn try_open(&self, options: OpenOptions) -> Result<Log, StorageError> {
-        let dir = Arc::new(LogDir::open(&self.file_system, self.folder.path()).unwrap());
+        let dir = Arc::new(open_dir(&self.file_system, self.folder.path()));
         super::recovery::open(&dir, self.topic_partition(), Arc::new(self.config.clone()), options)
     }
 
@@ -109,6 +111,10 @@ impl Fixture {
     fn open_clean(&self) -> Log {
         self.try_open(OpenOptions { was_clean: true, ..crashed(0) }).unwrap()
     }
+}
+
+fn open_dir(file_system: &FileSystem, path: &Path) -> LogDir {
+    LogDir::open(file_system, path, Arc::new(RecentMemory::of_this_machine())).unwrap()
 }
 
 fn trash_entries(dir: &Path) -> Vec<PathBuf> {
@@ -172,6 +178,7 @@ fn append_of(leader_epoch: i32, origin: AppendOrigin) -> LeaderAppend {
         now_ms: NOW_MS,
         verification: Verification::NotNeeded,
         may_reuse_sequence: false,
+        keep: Keep::UntilCommitted,
     }
 }
 

@@ -29,6 +29,10 @@ const WRITE_BYTES: usize = 1 << 20;
 /// protocol is recognized, however large the later responses may be.
 const FIRST_RESPONSE_BYTES_MAX: usize = 256 << 20;
 
+/// After a response, the buffer has room for two more of its size, up to this. Otherwise most
+/// responses would take two reads.
+const READ_AHEAD_BYTES_MAX: usize = 64 << 10;
+
 const CLOSED: &str = "the broker closed the connection";
 
 /// A request that waits for its response.
@@ -222,6 +226,10 @@ impl Decoder for ResponseDecoder {
         let frame = self.codec.decode(bytes)?;
         if frame.is_none() && !bytes.is_empty() {
             self.progress_at = Instant::now();
+        }
+        let expected = frame.as_ref().map_or(0, |frame| 2 * frame.len()).min(READ_AHEAD_BYTES_MAX);
+        if bytes.is_empty() && bytes.capacity() < expected {
+            bytes.reserve(2 * expected);
         }
         if let Some(codec) = self.later_codec.take_if(|_| frame.is_some()) {
             self.codec = codec;

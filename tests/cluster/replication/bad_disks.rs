@@ -210,6 +210,11 @@ async fn a_leader_whose_syncs_hang_hands_over_and_returns() {
     hands_over(Fault::SyncsHang, " hangs", Cause::DiskHung).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_leader_whose_syncs_hang_hands_over_with_one_cpu_too() {
+    hands_over(Fault::SyncsHang, " hangs", Cause::DiskHung).await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_whose_disk_is_full_hands_over_and_returns() {
     hands_over(Fault::Full, " is full", Cause::DiskFull).await;

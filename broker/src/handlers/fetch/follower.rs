@@ -76,7 +76,7 @@ pub(crate) fn serve(
         Ok(session) => session,
         Err(error) => return top_level_error(&context.answer(), error).map(Reply::Now),
     };
-    let listed = listed(&context, request, follower);
+    let listed = listed(&context, request, follower, session.round_trip_ms());
     let topics = request.forgotten_topics_data.iter();
     let forgotten: Vec<Key> = topics
         .flat_map(|topic| topic.partitions.iter().map(|partition| (topic.topic_id, *partition)))
@@ -137,7 +137,12 @@ fn session_of(
 }
 
 /// Applies the positions in the request, and returns the partitions for the session.
-fn listed(context: &Context, request: &FetchRequest, follower: Follower) -> Vec<Listed> {
+fn listed(
+    context: &Context,
+    request: &FetchRequest,
+    follower: Follower,
+    round_trip_ms: u64,
+) -> Vec<Listed> {
     let now_ms = monotonic_ms();
     let mut listed = Vec::with_capacity(request.topics.iter().map(|t| t.partitions.len()).sum());
     for topic in &request.topics {
@@ -151,7 +156,17 @@ fn listed(context: &Context, request: &FetchRequest, follower: Follower) -> Vec<
             // If this leader does not know the follower as a replica yet, the error makes the
             // follower report its position again.
             let found = found.and_then(|partition| {
-                note(context, &partition, wanted, follower, now_ms)?;
+                let position = FollowerPosition {
+                    follower,
+                    current_leader_epoch: wanted.current_leader_epoch,
+                    last_fetched_epoch: wanted.last_fetched_epoch,
+                    log_start_offset: wanted.log_start_offset,
+                    ends: ends(wanted),
+                    cleaned_offset: cleaned_offset(&wanted.unknown_tagged_fields),
+                    round_trip_ms,
+                    now_ms,
+                };
+                note(context, &partition, wanted, position)?;
                 Ok(partition)
             });
             let position = Position {
@@ -179,18 +194,8 @@ fn note(
     context: &Context,
     partition: &Arc<Partition>,
     wanted: &FetchPartition,
-    follower: Follower,
-    now_ms: u64,
+    position: FollowerPosition,
 ) -> Result<(), ErrorCode> {
-    let position = FollowerPosition {
-        follower,
-        current_leader_epoch: wanted.current_leader_epoch,
-        last_fetched_epoch: wanted.last_fetched_epoch,
-        log_start_offset: wanted.log_start_offset,
-        ends: ends(wanted),
-        cleaned_offset: cleaned_offset(&wanted.unknown_tagged_fields),
-        now_ms,
-    };
     // True if the follower should join the ISR; the partition is then queued for that change.
     if partition.follower_fetched(position)? {
         context.parts.replicas.candidates().add(partition);

@@ -214,6 +214,8 @@ impl Fetcher {
             credits: Credits::default(),
         };
         let mut registered_again = pin!(epochs.wait_for(|now| *now != Some(broker_epoch)));
+        // One timer for all waits: a new one wakes another worker, and a postponed one does not.
+        let mut timer = pin!(tokio::time::sleep(Duration::ZERO));
         loop {
             let is_flushed =
                 |(partition, end): &(Arc<Partition>, i64)| !partition.replica().awaits_flush(*end);
@@ -228,19 +230,17 @@ impl Fetcher {
             let release_at = session.credits.next_release_ms().map(|at_ms| {
                 Instant::now() + Duration::from_millis(at_ms.saturating_sub(monotonic_ms()))
             });
-            let timer = async {
-                match retry_at.into_iter().chain(release_at).min() {
-                    Some(at) => tokio::time::sleep_until(at).await,
-                    None => std::future::pending().await,
-                }
-            };
+            let wakes_at = retry_at.into_iter().chain(release_at).min();
+            if let Some(at) = wakes_at {
+                timer.as_mut().reset(at);
+            }
             let has_room = session.credits.has_room();
             let answered = tokio::select! {
                 biased;
                 _ = &mut registered_again => return Err(FetchError::BrokerEpoch),
                 answer = session.answer() => Some(answer?),
                 () = self.news.notified(), if has_room => None,
-                () = timer, if has_room => None,
+                () = &mut timer, if has_room && wakes_at.is_some() => None,
             };
             if let Some((number, response)) = answered {
                 self.fetching.peers.note_answer(self.leader);

@@ -34,6 +34,14 @@ impl Partition {
         Some(end)
     }
 
+    /// Requests the flush that a commit of the appended records needs, now or when commits are
+    /// about to wait for it.
+    pub(super) fn flush_for_commit(&self) {
+        if !self.leading().is_some_and(Leading::defers_flush) {
+            self.log().request_flush();
+        }
+    }
+
     /// Waits until everything before `end_offset`, as appended in `leader_epoch`, is committed.
     ///
     /// [`ErrorCode::RequestTimedOut`] at the deadline, [`ErrorCode::NotLeaderOrFollower`] if the
@@ -122,6 +130,8 @@ impl Partition {
 
     /// Follows a change of the in-sync replicas, or of how many are needed.
     pub(super) fn in_sync_changed(&self) {
+        // The follower behind whose round trip a flush was deferred may have left.
+        self.replica.flush_tail();
         self.advance();
         if !self.leading().is_some_and(|leading| leading.commits()) {
             self.watchers().tell_followers(FollowerUpdate::ProducersWait);

@@ -39,8 +39,8 @@ impl<'a> Copying<'a> {
     pub(super) fn append(mut self, records: Bytes) -> Result<AppendInfo, AppendError> {
         *self.planned = None;
         self.leading.replica.throttles().as_leader.note_append(records.len() as u64);
-        let log = &self.leading.replica.log;
-        log.append_watched(|local| local.append_as_follower(records, wall_time_ms()))
+        let (log, keep) = (&self.leading.replica.log, self.leading.keep(ACKS_ALL));
+        log.append_watched(|local| local.append_as_follower(records, wall_time_ms(), keep))
     }
 
     /// Moves a log without records forward.

@@ -14,6 +14,7 @@ use ottla_common::clock::wall_time_ms;
 use ottla_protocol::record_batch::{batches, last_gap_end};
 use ottla_storage::error::{AppendError, StorageError};
 use ottla_storage::formats::leader_epochs::EpochEnd;
+use ottla_storage::log::Keep;
 use ottla_storage::log::tier::ProducerSeed;
 use parking_lot::{MappedRecursiveRwLockReadGuard, RecursiveRwLockReadGuard};
 
@@ -100,10 +101,11 @@ impl<'a> Following<'a> {
             // The leader's cleaner has been there.
             let gap_end = || last_gap_end(records.clone(), log.log_end_offset());
             let gap_end = log.config().cleanup_compact.then(gap_end).flatten();
+            let keep = if self.replica.needs_disk() { Keep::UntilFlushed } else { Keep::Never };
             let info = self
                 .replica
                 .log
-                .append_watched(|log| log.append_as_follower(records, wall_time_ms()));
+                .append_watched(|log| log.append_as_follower(records, wall_time_ms(), keep));
             if let Some(offset) = gap_end {
                 log.note_expired(offset);
             }

@@ -12,7 +12,7 @@ use ottla_common::types::{BrokerEpoch, BrokerId};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_storage::error::AppendError;
 use ottla_storage::log::producers::verification::PlannedWrite;
-use ottla_storage::log::{AppendInfo, AppendOrigin, LeaderAppend};
+use ottla_storage::log::{AppendInfo, AppendOrigin, Keep, LeaderAppend};
 use parking_lot::{MappedRecursiveRwLockReadGuard, MutexGuard, RecursiveRwLockReadGuard};
 
 use super::replica::Replica;
@@ -36,6 +36,8 @@ pub(crate) struct FollowerPosition {
     pub ends: Ends,
     /// How far its log is compacted.
     pub cleaned_offset: i64,
+    /// Of the follower's connection; 0 until it is known.
+    pub round_trip_ms: u64,
     /// The time of the fetch, by the monotonic clock.
     pub now_ms: u64,
 }
@@ -122,10 +124,16 @@ impl<'a> Leading<'a> {
         if acks == ACKS_ALL && self.leadership().in_sync_count() < min_insync {
             return Err(refused(ErrorCode::NotEnoughReplicas));
         }
-        let leader_epoch = self.state.leader_epoch;
+        let (leader_epoch, keep) = (self.state.leader_epoch, self.keep(acks));
         let append = |records, now_ms| {
-            let append =
-                LeaderAppend { leader_epoch, origin, now_ms, verification, may_reuse_sequence };
+            let append = LeaderAppend {
+                leader_epoch,
+                origin,
+                now_ms,
+                verification,
+                may_reuse_sequence,
+                keep,
+            };
             log.append_watched(|local| local.append_as_leader(records, append))
         };
         let clock = self.replica.clock();
@@ -145,6 +153,22 @@ impl<'a> Leading<'a> {
         self.state.acknowledged_end.fetch_max(info.last_offset + 1, Ordering::SeqCst);
         let is_paused = self.replica.pauses.load(Ordering::SeqCst) > 0;
         Ok(LeaderAppended { info, acks: if is_paused { ACKS_ALL } else { acks } })
+    }
+
+    /// New batches stay in memory if the journal or a follower is about to read them.
+    pub(super) fn keep(&self, acks: i16) -> Keep {
+        let is_flushed_soon = acks == ACKS_ALL && self.replica.needs_disk();
+        if is_flushed_soon || self.leadership().isr().len() > 1 {
+            Keep::UntilCommitted
+        } else {
+            Keep::Never
+        }
+    }
+
+    /// Whether [`Leading::advance`] will request the flush of the appended records.
+    pub(in crate::replication) fn defers_flush(self) -> bool {
+        let log = &self.replica.log;
+        self.leadership().defer_flush(log.ends(), || log.local().flush_time())
     }
 
     pub(super) fn acknowledged_end(&self) -> i64 {
@@ -175,6 +199,9 @@ impl<'a> Leading<'a> {
             // Waits for every replica that could have been elected, not only for the ISR.
             leadership.advance_unconfirmed(ends, settings)?
         };
+        if leadership.take_due_flush(ends) {
+            log.request_flush();
+        }
         if log.local().set_high_watermark(offset) < offset {
             // Without the guard, a panic on a connection's task would end only that connection.
             let _guard = shared.logs.panics().guard();
@@ -221,6 +248,7 @@ impl<'a> Leading<'a> {
             FetchRefused::NotAReplica => ErrorCode::NotLeaderOrFollower,
             FetchRefused::StaleBrokerEpoch => ErrorCode::StaleBrokerEpoch,
         })?;
+        leadership.note_round_trip(broker_id, position.round_trip_ms);
         if leadership.note_cleaned(broker_id, position.cleaned_offset) {
             log.local().set_cleaned_elsewhere(leadership.cleaned_elsewhere());
         }

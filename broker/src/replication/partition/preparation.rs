@@ -9,7 +9,7 @@ use ottla_metadata::image::PartitionImage;
 use ottla_protocol::records::{BatchOptions, EndTransactionMarker};
 use ottla_storage::error::{AppendError, StorageError};
 use ottla_storage::log::tier::ProducerSeed;
-use ottla_storage::log::{AppendOrigin, LeaderAppend};
+use ottla_storage::log::{AppendOrigin, Keep, LeaderAppend};
 use ottla_storage::repair::reserve_markers;
 use parking_lot::Mutex;
 use tracing::{info, warn};
@@ -109,6 +109,7 @@ impl Replica {
                 now_ms,
                 verification,
                 may_reuse_sequence: false,
+                keep: Keep::Never,
             };
             let Ok(batch) = marker.batch(options, now_ms) else { continue };
             match log.append_as_leader(batch, append) {

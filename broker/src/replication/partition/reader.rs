@@ -160,6 +160,13 @@ impl Partition {
             }
         }
         let filled = self.log().fill(&mut read, log, request, upper_bound);
+        // The reader is at the end of the committed records, but more have been appended.
+        if matches!((&filled, purpose), (Ok(()), ReadPurpose::Fetch(_)))
+            && read.records.is_empty()
+            && offset < log.log_end_offset()
+        {
+            self.flush_for_commit();
+        }
         // Afterwards: a read that meets an eviction finds the records behind the evicted ones.
         let local_start = log.local_start_offset();
         let log_start_offset = self.log().start_with(log, local_start).unwrap_or(0);

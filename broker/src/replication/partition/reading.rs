@@ -71,7 +71,7 @@ impl Partition {
         waiter.register(self.watchers().waiters());
         // Records that no producer waits for may be uncommitted only for lack of a flush.
         if self.log().log_end_offset() > self.high_watermark() {
-            self.log().request_flush();
+            self.flush_for_commit();
         }
     }
 

@@ -10,6 +10,7 @@ use ottla_common::types::{BrokerEpoch, BrokerId};
 use ottla_metadata::image::PartitionImage;
 use ottla_metadata::limits::MOVED_SIZE_AT_ONCE;
 use ottla_storage::error::{AppendError, StorageError};
+use ottla_storage::log::Keep;
 use ottla_storage::log_manager::movements::CopyError;
 use parking_lot::RecursiveRwLockWriteGuard;
 
@@ -99,6 +100,8 @@ impl Partition {
         drop(role);
         if was_leader {
             self.watchers().leadership_ended();
+            // The next leader's commits may wait for a flush that this one has deferred.
+            self.replica.flush_tail();
         } else {
             self.watchers().waiters().look_again();
         }
@@ -273,7 +276,7 @@ impl Partition {
             log.truncate_fully_and_start_at(refill.from)?;
         }
         for batches in refill.batches {
-            log.append_as_follower(batches, wall_time_ms())?;
+            log.append_as_follower(batches, wall_time_ms(), Keep::Never)?;
         }
         log.set_high_watermark(log.flush()?);
         Ok(())

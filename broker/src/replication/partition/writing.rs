@@ -91,7 +91,11 @@ impl Partition {
         };
         if is_disk_awaited || info.flush_due {
             self.replica.unflushed_size.store(0, Ordering::Relaxed);
+        }
+        if info.flush_due {
             self.log().request_flush();
+        } else if is_disk_awaited {
+            self.flush_for_commit();
         }
     }
 

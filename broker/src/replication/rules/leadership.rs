@@ -31,6 +31,7 @@
 
 mod backlog;
 pub(crate) mod joining;
+mod lazy_flush;
 pub mod succession;
 
 use std::collections::BTreeMap;
@@ -107,6 +108,7 @@ struct Follower {
     next_wait_ms: u64,
     /// How far the follower's log is compacted.
     cleaned_offset: i64,
+    round_trip_ms: u64,
     /// The follower was to leave the ISR and has not fetched since. Its earlier position does not
     /// let it join again.
     has_left: bool,
@@ -123,6 +125,7 @@ impl Follower {
         awaited_until_ms: None,
         next_wait_ms: 0,
         cleaned_offset: 0,
+        round_trip_ms: 0,
         has_left: false,
     };
 }
@@ -212,6 +215,8 @@ pub struct Leadership {
     successor: Option<Successor>,
     /// Since when followers have not proven that no other broker leads.
     doubtful_since_ms: Option<u64>,
+    /// See [`lazy_flush`].
+    is_flush_deferred: bool,
 }
 
 /// The state of the leader's log when the leadership begins.
@@ -239,6 +244,7 @@ impl Leadership {
             watermark: HighWatermark::new(beginning.high_watermark),
             successor: None,
             doubtful_since_ms: None,
+            is_flush_deferred: false,
         }
     }
 

@@ -22,6 +22,7 @@ fn report(partition: &Partition, position: Position) -> bool {
         log_start_offset: 0,
         ends: Ends { log_end_offset: offset, flushed_offset: offset },
         cleaned_offset: 0,
+        round_trip_ms: 0,
         now_ms: 0,
     };
     partition.follower_fetched(position).unwrap()

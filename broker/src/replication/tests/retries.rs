@@ -72,6 +72,7 @@ async fn a_retry_after_a_timeout_with_a_paused_follower_is_appended_once() {
         partition.log().local().flush().unwrap();
         let position = FollowerPosition {
             cleaned_offset: 0,
+            round_trip_ms: 0,
             follower: (OTHER, BrokerEpoch(1)),
             current_leader_epoch: 0,
             last_fetched_epoch: 0,

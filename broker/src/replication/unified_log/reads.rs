@@ -46,6 +46,13 @@ impl UnifiedLog {
             })?;
             wanted.upper_bound = last.region.map_or(upper_bound, |_| last.next_offset);
         }
+        if reader == Reader::Follower
+            && matches!(purpose, ReadPurpose::Fetch(_))
+            && let Some(records) = log.read_recent(wanted)
+        {
+            (read.records, read.next_offset) = (records.into(), wanted.upper_bound);
+            return Ok(());
+        }
         let found = if reader == Reader::Consumer(Isolation::ReadCommitted) {
             let found = log.read_committed(wanted)?;
             let aborted = found.aborted.iter().map(|txn| (txn.producer_id, txn.first_offset));
@@ -73,12 +80,6 @@ impl UnifiedLog {
             }
             (Some(region), _) => {
                 copy_in_order(log, &region, found.first_offset..found.next_offset)?.into()
-            }
-            // The reader is at the end of the committed records, but more have been appended: flush
-            // them, so that they can be committed.
-            (None, ReadPurpose::Fetch(_)) if offset < log.log_end_offset() => {
-                self.request_flush();
-                Records::default()
             }
             (None, _) => Records::default(),
         };

@@ -31,6 +31,7 @@ use crate::disk::volume::Volume;
 use crate::error::StorageError;
 use crate::formats::meta_properties::MetaProperties;
 use crate::journal::Journal;
+use crate::segment::recent_batches::RecentMemory;
 
 pub(crate) const LOCK_FILE: &str = ".lock";
 const CLEAN_SHUTDOWN_FILE: &str = ".kafka_cleanshutdown";
@@ -69,6 +70,8 @@ pub struct LogDir {
     trash: Trash,
     read_slots: Arc<Semaphore>,
     client_delay: ClientDelay,
+    /// Shared by all directories of the broker.
+    recent_memory: Arc<RecentMemory>,
 }
 
 impl LogDir {
@@ -76,7 +79,11 @@ impl LogDir {
     ///
     /// # Errors
     /// If another process has it, or the disk fails.
-    pub fn open(file_system: &FileSystem, path: &Path) -> Result<Self, StorageError> {
+    pub fn open(
+        file_system: &FileSystem,
+        path: &Path,
+        recent_memory: Arc<RecentMemory>,
+    ) -> Result<Self, StorageError> {
         let file_system = &file_system.for_one_disk();
         file_system.create_folder(path).map_err(StorageError::io("create", path))?;
         let lock_path = path.join(LOCK_FILE);
@@ -105,6 +112,7 @@ impl LogDir {
             has_unclean: AtomicBool::new(false),
             read_slots: Arc::new(Semaphore::new(crate::limits::DISK_READS_MAX)),
             client_delay: ClientDelay::default(),
+            recent_memory,
             was_clean: AtomicBool::new(false),
             is_cordoned: AtomicBool::new(false),
             verifies_cold_reads: AtomicBool::new(false),
@@ -134,6 +142,10 @@ impl LogDir {
 
     pub(crate) fn set_verify_cold_reads(&self, verifies: bool) {
         self.verifies_cold_reads.store(verifies, Ordering::Relaxed);
+    }
+
+    pub(crate) fn recent_memory(&self) -> &Arc<RecentMemory> {
+        &self.recent_memory
     }
 
     /// A read that misses the page cache holds one of these while it waits for the disk.

@@ -4,10 +4,10 @@
 //!
 //! A commit runs on the committer's thread, unless a **driver** is attached: a task of the async
 //! runtime, which gets its turn when the connection that asked has appended all that it has read.
-//! While the disk is fast, the driver makes small commits by itself. That saves two wake-ups of
-//! threads, which together take about as long as such a commit. The committer's thread then only
-//! looks now and then whether the disk has stalled. Large commits bypass the driver, so that the
-//! disk writes while connections append.
+//! While the disk is fast, the driver commits by itself. That saves two wake-ups of threads, which
+//! cost more CPU time than the commit, and requests gather meanwhile for the next one. The
+//! committer's thread then only looks now and then whether the disk has stalled, or the driver
+//! cannot run.
 //!
 //! The journal has two files, which it fills in turn. A **lap** is one filling of a file.
 
@@ -26,21 +26,19 @@ use crate::journal::format::CommitBuffer;
 use crate::log::Log;
 use crate::log::sync::{JournalOffer, JournaledFlush};
 
-/// A driver commits by itself while recent commits took less than this.
-const FAST_COMMIT: Duration = Duration::from_micros(500);
+/// A driver commits by itself while commits take less than this on average. Sockets may go
+/// unwatched for that long.
+const FAST_COMMIT: Duration = Duration::from_millis(2);
 
-/// A driver leaves commits of more records than this to the committer's thread: their producers
-/// keep a worker busy, which can append their next requests while the disk writes.
-const DRIVEN_RECORDS_MAX: i64 = 64;
-
-/// After a commit of more bytes than this, the next one goes straight to the committer's thread.
-const BULK_BYTES: usize = 32 * 1024;
-
-/// How often the committer's thread looks at a driver that commits by itself.
+/// How often the committer's thread looks at a busy driver.
 const STALL_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
-/// With each commit, `recent_commit_us` decays by one part in this many.
-const DECAY_DIVISOR: u64 = 4;
+/// Each commit has a weight of one in this many in `recent_commit_us`. So a commit that the stall
+/// watch can notice ends the driver's commits at once.
+const AVERAGED_COMMITS: u64 = 8;
+const _: () = assert!(
+    FAST_COMMIT.as_micros() * (AVERAGED_COMMITS as u128) < STALL_CHECK_INTERVAL.as_micros()
+);
 
 /// Has a log sync its own files.
 pub(crate) type Fallback = Box<dyn Fn(Arc<Log>) + Send + Sync>;
@@ -68,12 +66,13 @@ struct Work {
     driver: Option<Arc<CommitDriver>>,
     /// Counts both the beginnings and the ends of the driver's commits, so it is odd during one.
     driver_steps: u64,
+    /// The driver was woken and has not run: its task may be queued on a worker that waits for
+    /// another disk, where no other worker can take it.
+    is_driver_late: bool,
     /// The committer's thread wakes each [`STALL_CHECK_INTERVAL`].
     is_watching: bool,
-    /// The committer's thread is to take `logs`. Stays set as long as it finds more.
+    /// The committer's thread is to take `logs`. Stays set during its commit.
     is_thread_called: bool,
-    /// The last commit was too large for a driver, so the next one will probably be.
-    is_bulk: bool,
     is_stopping: bool,
 }
 
@@ -86,7 +85,7 @@ pub(crate) struct JournalCommitter {
     upkeep: JournalUpkeep,
     /// Held during a commit.
     buffer: FairMutex<CommitBuffer>,
-    /// How long the slowest of the recent commits took.
+    /// The moving average of how long a commit takes.
     recent_commit_us: AtomicU64,
 }
 
@@ -110,11 +109,25 @@ impl JournalCommitter {
             return;
         }
         work.logs.push(log);
+        // The driver or thread that was woken for the first log takes all of them.
+        if work.logs.len() == 1 && !work.is_thread_called {
+            self.call_for_commit(&mut work);
+        }
+    }
+
+    fn call_for_commit(&self, work: &mut Work) {
         match &work.driver {
-            // The driver or thread that was woken for the first log takes all of them.
-            _ if work.logs.len() > 1 || work.is_thread_called => {}
-            Some(driver) if !work.is_bulk => driver.due.notify_one(),
-            _ => self.call_thread(&mut work),
+            Some(driver) if self.is_fast() && !work.is_driver_late => {
+                driver.due.notify_one();
+                self.watch_driver(work);
+            }
+            _ => self.call_thread(work),
+        }
+    }
+
+    fn watch_driver(&self, work: &mut Work) {
+        if !std::mem::replace(&mut work.is_watching, true) {
+            self.commit_due.notify_one();
         }
     }
 
@@ -134,28 +147,42 @@ impl JournalCommitter {
     /// Commits the waiting logs on the caller's thread if that is likely to be quick, or else has
     /// the committer's thread do it.
     pub(crate) fn drive(&self) {
-        let recent = Duration::from_micros(self.recent_commit_us.load(Ordering::Relaxed));
         let mut work = self.work.lock();
-        let records = || work.logs.iter().map(|log| log.unflushed_records()).sum::<i64>();
-        let is_fast = recent < FAST_COMMIT && records() <= DRIVEN_RECORDS_MAX;
-        let Some(buffer) = self.buffer.try_lock().filter(|_| is_fast) else {
+        work.is_driver_late = false;
+        // A thread that waits for the buffer could not watch this commit.
+        if work.is_thread_called || work.logs.is_empty() {
+            return;
+        }
+        let Some(buffer) = self.buffer.try_lock().filter(|_| self.is_fast()) else {
             return self.call_thread(&mut work);
         };
         work.driver_steps += 1;
-        // The committer's thread starts to watch for a stall.
-        if !std::mem::replace(&mut work.is_watching, true) {
-            self.commit_due.notify_one();
-        }
+        self.watch_driver(&mut work);
+        let logs = std::mem::take(&mut work.logs);
         drop(work);
-        self.commit_waiting(buffer);
-        self.work.lock().driver_steps += 1;
+        let rest = self.commit_some(buffer, &logs);
+        let mut work = self.work.lock();
+        work.driver_steps += 1;
+        // No second commit here: no other worker can take over the task that the first has woken.
+        if !rest.is_empty() {
+            work.logs.splice(..0, rest.iter().cloned());
+            self.call_thread(&mut work);
+        }
+    }
+
+    fn is_fast(&self) -> bool {
+        Duration::from_micros(self.recent_commit_us.load(Ordering::Relaxed)) < FAST_COMMIT
     }
 
     /// The committer's thread. Returns when it is stopped and no log waits.
     pub(crate) fn run_commits(&self) {
         loop {
             let mut work = self.work.lock();
-            work.is_thread_called = !work.logs.is_empty();
+            work.is_thread_called = false;
+            // Also under a lasting load, the driver takes over when the disk is fast again.
+            if !work.logs.is_empty() {
+                self.call_for_commit(&mut work);
+            }
             while !work.is_thread_called && !work.is_stopping {
                 self.wait_and_watch(&mut work);
             }
@@ -178,10 +205,12 @@ impl JournalCommitter {
         {
             return;
         }
-        // The driver is idle, or has been in one commit all the time.
+        // The driver has been in one commit all the time, or in none.
         work.is_watching = false;
-        if let Some(driver) = work.driver.as_ref().filter(|_| steps % 2 == 1) {
-            driver.report_stall();
+        if steps % 2 == 1 {
+            work.driver.iter().for_each(|driver| driver.report_stall());
+        } else if !work.logs.is_empty() {
+            (work.is_driver_late, work.is_thread_called) = (true, true);
         }
     }
 
@@ -198,10 +227,7 @@ impl JournalCommitter {
 
     /// Commits the waiting logs on the caller's thread, after any commit that is in progress.
     pub(crate) fn commit_now(&self) {
-        self.commit_waiting(self.buffer.lock());
-    }
-
-    fn commit_waiting(&self, buffer: FairMutexGuard<'_, CommitBuffer>) {
+        let buffer = self.buffer.lock();
         let logs = std::mem::take(&mut self.work.lock().logs);
         let mut rest = self.commit_some(buffer, &logs);
         while !rest.is_empty() {
@@ -276,10 +302,9 @@ impl JournalCommitter {
             self.dir.client_delay().note_flush(took);
             let took_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
             let recent_us = self.recent_commit_us.load(Ordering::Relaxed);
-            let recent_us = took_us.max(recent_us - recent_us / DECAY_DIVISOR);
+            let recent_us = recent_us - recent_us / AVERAGED_COMMITS + took_us / AVERAGED_COMMITS;
             self.recent_commit_us.store(recent_us, Ordering::Relaxed);
         }
-        self.work.lock().is_bulk = buffer.padded_size() > BULK_BYTES;
         self.upkeep.note_commit(&outcome);
         outcome.is_on_disk
     }

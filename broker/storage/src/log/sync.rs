@@ -202,6 +202,7 @@ impl LogSync {
     /// offset if it moved.
     pub(crate) fn note_synced(&self, before: &LogOffsets) -> Option<i64> {
         let after = self.offsets.note_synced(before);
+        self.segments.active().recent().release(&after);
         (after.flushed > before.flushed).then_some(after.flushed)
     }
 
@@ -299,7 +300,7 @@ impl LogSync {
         let topic_id = self.folder.sync_topic_id();
         topic_id.or_else(|error| if error.is_too_many_open() { Ok(()) } else { Err(error) })?;
         for segment in segments.iter().filter(|segment| segment.needs_sync(synced)) {
-            segment.sync_data().map_err(segment.error("flush"))?;
+            segment.file().sync_data().map_err(segment.error("flush"))?;
         }
         self.folder.sync_topic_id()?;
         self.folder.sync_names()
@@ -419,7 +420,9 @@ impl JournaledFlush<'_> {
     /// wait until all flushes of the commit have ended.
     pub(crate) fn end(mut self) -> i64 {
         *self.flushing = Some(self.end);
-        self.log.offsets.note_journaled(&self.active.before).flushed
+        let after = self.log.offsets.note_journaled(&self.active.before);
+        self.active.segment.recent().release(&after);
+        after.flushed
     }
 }
 

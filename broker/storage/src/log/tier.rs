@@ -280,7 +280,7 @@ impl Log {
                 segment.append_aborted(entry).map_err(segment.error("index"))?;
             }
         }
-        let synced = segment.seal().and_then(|()| segment.sync_data());
+        let synced = segment.seal().and_then(|()| segment.file().sync_data());
         synced.and_then(|()| segment.sync_indexes()).map_err(segment.error("flush"))
     }
 }

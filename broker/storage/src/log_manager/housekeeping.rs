@@ -71,6 +71,8 @@ impl LogManager {
             }
             if ageing {
                 log.damage().age();
+                // A log that cannot commit would keep its part of the budget for good.
+                log.segments().active().recent().clear();
             }
             if expiry {
                 log.expire_producers(

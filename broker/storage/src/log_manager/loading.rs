@@ -66,7 +66,7 @@ pub(crate) fn open_dir(
     config: &LogManagerConfig,
     path: &Path,
 ) -> Result<Arc<LogDir>, StorageError> {
-    let dir = LogDir::open(&config.file_system, path)?;
+    let dir = LogDir::open(&config.file_system, path, config.recent_memory.clone())?;
     let mut properties = dir.properties();
     properties.check(path, config.broker_id, config.cluster_id)?;
     properties.broker_id = Some(config.broker_id);

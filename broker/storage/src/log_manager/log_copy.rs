@@ -2,8 +2,8 @@
 //! the same broker.
 
 use crate::error::{AppendError, StorageError};
-use crate::log::Log;
 use crate::log::reader::{LogReadError, LogReadRequest, read_region};
+use crate::log::{Keep, Log};
 
 #[derive(Debug, thiserror::Error)]
 pub enum CopyError {
@@ -51,7 +51,7 @@ impl Log {
         };
         let bytes = read_region(&region).map_err(StorageError::io("read", source.folder()))?;
         let size = bytes.len();
-        self.append_as_follower(bytes, now_ms)?;
+        self.append_as_follower(bytes, now_ms, Keep::Never)?;
         self.set_high_watermark(source.high_watermark());
         // The copy evicts later, where its own segments end. Downloads could not continue a log
         // that starts inside of a segment, and no snapshot would have the producers there.

@@ -189,7 +189,7 @@ impl Recovery<'_> {
             let interval = self.config.index_interval_bytes;
             let appended = segment.append(&[header], &mut [IoSlice::new(&filler)], interval);
             appended.map_err(|failure| failure.source)?;
-            segment.sync_data()
+            segment.file().sync_data()
         };
         fill().map_err(segment.error("repair"))
     }

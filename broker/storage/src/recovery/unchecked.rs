@@ -76,7 +76,7 @@ impl Recovery<'_> {
                 self.cut(&segment, failure.position, segment.end_offset())?;
             }
             if self.options.syncing == Syncing::Each {
-                segment.sync_data().map_err(segment.error("flush"))?;
+                segment.file().sync_data().map_err(segment.error("flush"))?;
             }
             number += 1;
             let Some(next) = segments.get(number).cloned() else {

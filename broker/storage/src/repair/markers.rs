@@ -23,11 +23,11 @@ use crate::error::StorageError;
 use crate::formats::checkpoints::OffsetRange;
 use crate::formats::leader_epochs::LeaderEpochs;
 use crate::formats::unresolved_losses::{GapEvidence, UnresolvedLosses};
-use crate::log::Log;
 use crate::log::placeholders::{epoch_of_lost, is_placeholder, placeholder};
 use crate::log::producers::marker::find_marker;
 use crate::log::segments::segments_from;
 use crate::log::writer::follower_batches;
+use crate::log::{Keep, Log};
 use crate::segment::batch_scan::read_batch;
 
 /// For a log whose gaps are final: it has no other replicas, or has kept them under a leader. It
@@ -66,8 +66,8 @@ pub fn reserve_markers(log: &Log, now_ms: i64) -> Result<(), StorageError> {
         log.damage().give_up(&mut writer, gap)?;
         let mut append = || -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
             let batches = follower_batches(placeholder(gap, &log.epochs().epochs())?)?;
-            writer.append_as_follower(&batches, &log.config(), now_ms)?;
-            Ok(log.segments().active().sync_data()?)
+            writer.append_as_follower(&batches, &log.config(), now_ms, Keep::Never)?;
+            Ok(log.segments().active().file().sync_data()?)
         };
         append().map_err(io::Error::other).map_err(StorageError::io("append to", log.folder()))?;
     }

@@ -68,7 +68,7 @@ impl Repair<'_> {
 
     /// Brings a new segment to disk that takes the place of `source`.
     fn finish(&self, new: &Segment, source: &Segment) -> Result<(), StorageError> {
-        let sealed = new.seal().and_then(|()| new.sync_data());
+        let sealed = new.seal().and_then(|()| new.file().sync_data());
         sealed.and_then(|()| new.sync_indexes()).map_err(new.error("flush"))?;
         // Retention uses the file's time where records have no timestamps.
         let file_system = self.log.dir().file_system();

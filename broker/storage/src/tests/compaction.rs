@@ -461,7 +461,7 @@ fn a_compacted_log_is_closed_and_opened_again() {
     let own = folder();
     let given = std::env::var("OTTLA_COMPACTED_DIR").map(PathBuf::from);
     let path = given.unwrap_or_else(|_| own.path().to_owned());
-    let dir = Arc::new(LogDir::open(&FileSystem::real(), &path).unwrap());
+    let dir = Arc::new(open_dir(&FileSystem::real(), &path));
     let config = Arc::new(LogConfig { segment_bytes: 4000, ..compacted() });
     let key = TopicPartition::new("t", 0);
     let log = recovery::open(&dir, key.clone(), config.clone(), crashed(0)).unwrap();
@@ -544,7 +544,7 @@ fn a_crash_at_any_point_leaves_the_old_or_the_new() {
         log.dir().unlock();
         drop(log);
         fixture.file_system = FileSystem::real();
-        let dir = LogDir::open(&fixture.file_system, fixture.folder.path()).unwrap();
+        let dir = open_dir(&fixture.file_system, fixture.folder.path());
         let checkpoints = dir.checkpoints().load().unwrap();
         drop(dir);
         let options = OpenOptions::new(&checkpoints, &fixture.topic_partition(), NOW_MS);

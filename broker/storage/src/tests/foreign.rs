@@ -16,7 +16,7 @@ fn variable(name: &str) -> Option<String> {
 
 /// A log with everything that a log can hold.
 fn write(path: &Path) -> i64 {
-    let dir = Arc::new(LogDir::open(&FileSystem::real(), path).unwrap());
+    let dir = Arc::new(open_dir(&FileSystem::real(), path));
     let config = LogConfig { segment_bytes: 40_000, ..LogConfig::default() };
     let key = TopicPartition::new("t", 0);
     let log = recovery::open(&dir, key, Arc::new(config), crashed(0)).unwrap();

@@ -204,7 +204,7 @@ fn a_replica_that_fetches_its_gap_again_still_takes_the_decision() {
     for (stable_end, decisions) in [(2, 1), (7, 0)] {
         log.truncate_to(3).unwrap();
         resolve(&log);
-        log.append_as_follower(copied.clone().into(), NOW_MS).unwrap();
+        log.append_as_follower(copied.clone().into(), NOW_MS, Keep::UntilFlushed).unwrap();
         log.set_high_watermark(7);
         assert_eq!(site.check(&log, "fetched"), 2);
         resolve(&log);

@@ -162,7 +162,10 @@ fn a_moved_log_knows_where_an_epoch_began_whose_first_records_are_gone() {
     let base_offset = 18;
     let options =
         BatchOptions { base_offset, partition_leader_epoch: 3, ..BatchOptions::default() };
-    moved.log().append_as_follower(records(options, 1, NOW_MS, 5), NOW_MS).unwrap();
+    moved
+        .log()
+        .append_as_follower(records(options, 1, NOW_MS, 5), NOW_MS, Keep::UntilFlushed)
+        .unwrap();
     moved.copy_all();
     let log = moved.manager.replace_with_future(&moved.name, NOW_MS).unwrap();
     assert_eq!(log.end_offset_for_leader_epoch(0), Some(EpochEnd { epoch: 0, end_offset: 15 }));

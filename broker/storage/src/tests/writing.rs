@@ -158,21 +158,21 @@ fn a_follower_takes_its_leaders_bytes_gaps_and_epochs_as_they_are() {
     let all = read_all(&from, 0);
     let bytes: Vec<u8> = all.iter().flat_map(|batch| batch.bytes.to_vec()).collect();
     let cut_off = Bytes::from([&bytes[..], &bytes[..70]].concat());
-    let info = to.append_as_follower(cut_off, NOW_MS).unwrap();
+    let info = to.append_as_follower(cut_off, NOW_MS, Keep::UntilFlushed).unwrap();
     assert_eq!((info.first_offset, info.last_offset), (0, 5));
     assert_eq!(read_all(&to, 0), all);
     assert_eq!(to.end_offset_for_leader_epoch(1), Some(EpochEnd { epoch: 1, end_offset: 3 }));
     assert_eq!(to.active_producers(), from.active_producers());
 
-    let again = to.append_as_follower(Bytes::from(bytes), NOW_MS);
+    let again = to.append_as_follower(Bytes::from(bytes), NOW_MS, Keep::UntilFlushed);
     assert!(matches!(again, Err(AppendError::OffsetsOutOfOrder { first_offset: 0, .. })));
     let mut later = plain(1, NOW_MS).to_vec();
     ottla_protocol::record_batch::set_base_offset(&mut later, 100).unwrap();
-    to.append_as_follower(Bytes::from(later.clone()), NOW_MS).unwrap();
+    to.append_as_follower(Bytes::from(later.clone()), NOW_MS, Keep::UntilFlushed).unwrap();
     assert_eq!(offsets_of(&to), [0, 1, 2, 3, 4, 5, 100], "compaction leaves gaps");
     ottla_protocol::record_batch::set_base_offset(&mut later, 200).unwrap();
     *later.last_mut().unwrap() ^= 1;
-    let corrupt = to.append_as_follower(Bytes::from(later), NOW_MS);
+    let corrupt = to.append_as_follower(Bytes::from(later), NOW_MS, Keep::UntilFlushed);
     assert!(matches!(corrupt, Err(AppendError::CorruptMessage(_))));
 }
 
@@ -186,7 +186,7 @@ fn a_gap_of_billions_of_offsets_within_one_fetch_survives_a_crash() {
         batch
     });
     let log = follower.open();
-    log.append_as_follower(batches.concat().into(), NOW_MS).unwrap();
+    log.append_as_follower(batches.concat().into(), NOW_MS, Keep::UntilFlushed).unwrap();
     log.flush().unwrap();
     drop(log);
     assert_eq!(offsets_of(&follower.open()), offsets);
@@ -204,9 +204,9 @@ fn batches_on_both_sides_of_the_reach_of_an_index_survive_a_crash() {
     for second in [1_500_000_000, reach - 1, reach, reach + 1] {
         let follower = Fixture::new(LogConfig::default());
         let log = follower.open();
-        log.append_as_follower(two_records_at(0).into(), NOW_MS).unwrap();
+        log.append_as_follower(two_records_at(0).into(), NOW_MS, Keep::UntilFlushed).unwrap();
         let later = [second, 3_000_000_000].map(two_records_at).concat();
-        log.append_as_follower(later.into(), NOW_MS).unwrap();
+        log.append_as_follower(later.into(), NOW_MS, Keep::UntilFlushed).unwrap();
         log.flush().unwrap();
         drop(log);
         let expected = [0, 1, second, second + 1, 3_000_000_000, 3_000_000_001];
@@ -218,7 +218,8 @@ fn batches_on_both_sides_of_the_reach_of_an_index_survive_a_crash() {
 fn a_leader_refuses_records_behind_the_highest_offset() {
     let fixture = Fixture::new(LogConfig::default());
     let log = fixture.open();
-    log.append_as_follower(two_records_at(i64::MAX - 3).into(), NOW_MS).unwrap();
+    log.append_as_follower(two_records_at(i64::MAX - 3).into(), NOW_MS, Keep::UntilFlushed)
+        .unwrap();
     assert!(matches!(append(&log, plain(2, NOW_MS)), Err(AppendError::InvalidRecord { .. })));
     assert_eq!(append(&log, plain(1, NOW_MS)).unwrap().last_offset, i64::MAX - 1);
 }
@@ -232,7 +233,7 @@ fn a_follower_may_start_inside_a_batch() {
     append(&from, plain(5, NOW_MS)).unwrap();
     to.truncate_fully_and_start_at(7).unwrap();
     let bytes = read_all(&from, 7).remove(0).bytes;
-    let info = to.append_as_follower(bytes, NOW_MS).unwrap();
+    let info = to.append_as_follower(bytes, NOW_MS, Keep::UntilFlushed).unwrap();
     assert_eq!((info.first_offset, info.last_offset, info.log_start_offset), (5, 9, 7));
     assert_eq!((to.local_start_offset(), to.log_end_offset()), (7, 10));
     assert_eq!(read_all(&to, 7).len(), 1);

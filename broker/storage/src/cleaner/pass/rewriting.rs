@@ -73,7 +73,7 @@ impl Pass<'_> {
             self.filter_segment(segment, is_last, &mut writer)?;
         }
         writer.flush()?;
-        let sealed = cleaned.seal().and_then(|()| cleaned.sync_data());
+        let sealed = cleaned.seal().and_then(|()| cleaned.file().sync_data());
         sealed.and_then(|()| cleaned.sync_indexes()).map_err(cleaned.error("flush"))?;
         // Retention uses the file's time where records have no timestamps.
         if let Some(last) = sources.last()

@@ -17,6 +17,7 @@ use crate::error::StorageError;
 use crate::formats::checkpoints::{
     DAMAGED_OFFSETS_FILE, MISSING_OFFSETS_FILE, OffsetRange, write_ranges,
 };
+use crate::log::Keep;
 use crate::log::placeholders::placeholder;
 use crate::log::writer::{LogWriter, follower_batches};
 use crate::offsets::LogOffsets;
@@ -268,8 +269,9 @@ impl LogDamage<'_> {
                     &batches,
                     &config,
                     self.log.segments.active().created_ms(),
+                    Keep::Never,
                 )?;
-                self.log.segments.active().sync_data()?;
+                self.log.segments.active().file().sync_data()?;
             }
             Ok(())
         };

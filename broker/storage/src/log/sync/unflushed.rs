@@ -57,7 +57,12 @@ impl SegmentEnd {
             position: self.position,
             end_offset: self.end_offset,
         };
-        let read = |batches: &mut [u8]| self.segment.file().read_exact_at(batches, self.position);
+        let read = |batches: &mut [u8]| {
+            if self.segment.recent().copy_to(batches, self.position) {
+                return Ok(());
+            }
+            self.segment.file().read_exact_at(batches, self.position)
+        };
         commit.add(&place, usize::try_from(self.length).map_err(io::Error::other)?, read)
     }
 }

@@ -19,6 +19,7 @@ use crate::error::{AppendError, StorageError};
 use crate::formats::leader_epochs::EpochEntry;
 use crate::log_config::LogConfig;
 use crate::segment::Segment;
+use crate::segment::recent_batches::{Keep, RecentAppend};
 
 #[derive(Clone, Copy, Debug)]
 pub struct LeaderAppend {
@@ -30,6 +31,7 @@ pub struct LeaderAppend {
     pub verification: Verification,
     /// See [`AppendChecks::may_reuse_sequence`].
     pub may_reuse_sequence: bool,
+    pub keep: Keep,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -150,7 +152,7 @@ impl LogWriter {
             return Ok(self.duplicate_info(&duplicate, config));
         }
         self.admit(append.origin != AppendOrigin::Client)?;
-        self.write(&placed, config, append.now_ms)
+        self.write(&placed, config, append.now_ms, append.keep)
     }
 
     /// Where [`LogConfig::sequence_gaps_before_epoch`] begins. `None` once the log starts there or
@@ -188,6 +190,7 @@ impl LogWriter {
         batches: &[PlacedBatch],
         config: &LogConfig,
         now_ms: i64,
+        keep: Keep,
     ) -> Result<AppendInfo, AppendError> {
         self.admit(false)?;
         let start = self.make_room_for_start(batches)?;
@@ -215,7 +218,7 @@ impl LogWriter {
             });
             let count = fitting.count().max(1);
             let (group, others) = rest.split_at(count.min(rest.len()));
-            let written = self.write(group, config, now_ms)?;
+            let written = self.write(group, config, now_ms, keep)?;
             info = AppendInfo {
                 first_offset: if info.size_bytes == 0 {
                     written.first_offset
@@ -259,6 +262,7 @@ impl LogWriter {
         placed: &[PlacedBatch],
         config: &LogConfig,
         now_ms: i64,
+        keep: Keep,
     ) -> Result<AppendInfo, AppendError> {
         let (Some(first), Some(last)) = (placed.first(), placed.last()) else {
             let offsets = self.offsets.get();
@@ -268,9 +272,10 @@ impl LogWriter {
         let active = self.segments.list().active();
         let segment = self.segment_for(&headers, config, now_ms)?;
         self.note_epoch(&headers);
-        let mut buffers: Vec<IoSlice<'_>> = placed.iter().flat_map(PlacedBatch::buffers).collect();
-        let appended = segment.append(&headers, &mut buffers, config.index_interval_bytes);
-        appended.map_err(|failure| {
+        let buffers = || placed.iter().flat_map(PlacedBatch::buffers);
+        let interval = config.index_interval_bytes;
+        let appended = segment.append(&headers, &mut Vec::from_iter(buffers()), interval);
+        let position = appended.map_err(|failure| {
             let error = segment.error("append to")(failure.source);
             if !failure.is_undone {
                 self.folder.dir().fail(&error);
@@ -287,6 +292,9 @@ impl LogWriter {
         for batch in placed {
             self.record(&segment, batch)?;
         }
+        let offsets = first.header.base_offset..last.header.next_offset();
+        let memory = self.folder.dir().recent_memory();
+        segment.recent().add(RecentAppend { position, offsets, keep }, buffers(), memory);
         // Last, since readers see the batches from here on.
         let offsets = self.offsets.advance_end(last.header.next_offset());
         let set_by_broker = first.header.timestamp_type() == TimestampType::LogAppendTime;

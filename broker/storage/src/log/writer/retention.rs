@@ -108,7 +108,7 @@ impl LogWriter {
         let (offsets, segments) = (self.offsets.get(), self.segments.list().load_full());
         // Recovery would cut the log behind a segment that comes back without its end.
         for segment in segments.iter().take(count).filter(|it| it.end_offset() > offsets.flushed) {
-            segment.sync_data().map_err(segment.error("flush"))?;
+            segment.file().sync_data().map_err(segment.error("flush"))?;
         }
         // Replay creates a missing segment only behind another one.
         if segments.get(count).is_some_and(|it| it.size() > 0 && it.base_offset() >= offsets.synced)
