@@ -98,14 +98,20 @@ def relayed_listeners(port: int, inner_port: int, relay_port: int) -> list[str]:
 
 @contextlib.contextmanager
 def cluster(
-    ottla: str, brokers: int = 1, folder: str | None = None, configs: Sequence[str] = (), link: Link | None = None
+    ottla: str,
+    brokers: int = 1,
+    folder: str | None = None,
+    configs: Sequence[str] = (),
+    link: Link | None = None,
+    servers_program: str | None = None,
 ) -> Iterator[Target]:
+    """`servers_program` is another build for the servers: its `ottla`, or the folder of its programs."""
     ports, inner_ports, relay_ports = (free_ports(brokers) for _ in range(3))
     with contextlib.ExitStack() as stack:
         base = stack.enter_context(tempfile.TemporaryDirectory(prefix="production-", dir=folder))
         if link:
             stack.enter_context(in_background(lambda: relay(dict(zip(relay_ports, inner_ports, strict=True)), link)))
-        servers = stack.enter_context(Servers(ottla, base))
+        servers = stack.enter_context(Servers(servers_program or ottla, base))
         servers.add_coordinators()
         for index, port in enumerate(ports):
             listeners = relayed_listeners(port, inner_ports[index], relay_ports[index]) if link else []
