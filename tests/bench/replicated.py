@@ -102,7 +102,8 @@ def measure_floor(program: str, case: Case, seconds: float) -> Round:
     batch_bytes = case.batch_bytes // 1012 * 1009 + 61
     load = case.brokers, seconds, batch_bytes, case.connections * case.in_flight, case.megabytes
     result = json.loads(run(program, *load, tempfile.gettempdir()))
-    return Round(result["cpu_seconds"] / result["bytes"] * 1e9, result["bytes"] / seconds / 1e6, result["p50_ms"], result["p99_ms"])
+    gigabytes = result["bytes"] / 1e9
+    return Round(result["cpu_seconds"] / gigabytes, gigabytes * 1000 / seconds, result["p50_ms"], result["p99_ms"])
 
 
 def compare(name: str, servers: dict[str, Callable[[], Round]], count: int) -> None:

@@ -285,6 +285,8 @@ int main(int argc, char **argv) {
     double seconds = atof(argv[2]);
     for (int leader = 0; leader < servers; leader++)
         for (int id = 0; id < servers; id++) connections[leader][id] = connect_on_loopback();
+    // A server that fails has printed why, and the load would wait for it for ever.
+    signal(SIGCHLD, _exit);
     pid_t processes[SERVERS_MAX];
     for (own_id = 0; own_id < servers; own_id++) {
         processes[own_id] = fork();
@@ -299,6 +301,7 @@ int main(int argc, char **argv) {
     double cpu = -cpu_seconds(processes);
     long batches = run_load(seconds, atoi(argv[4]), atof(argv[5]) * 1e6);
     cpu += cpu_seconds(processes);
+    signal(SIGCHLD, SIG_DFL);
     for (int id = 0; id < servers; id++) kill(processes[id], SIGKILL);
     while (wait(NULL) > 0) continue;
 

@@ -167,6 +167,11 @@ pub const TLS_UNSENT_SIZE_MAX: u32 = 256 * 1024;
 /// one. Kept small, because the next request that waits for the disk waits for all of them.
 pub const UNFLUSHED_SIZE_MAX: usize = 8 * 1024 * 1024;
 
+/// Bytes of one partition whose flush a leader with distant followers may defer. A commit may wait
+/// for all of them, and a larger flush would save little more.
+pub const DEFERRED_SIZE_MAX: usize = 256 * 1024;
+const _: () = assert!(DEFERRED_SIZE_MAX < UNFLUSHED_SIZE_MAX);
+
 /// Bytes that a replica moves to another log directory per step. Once no more than this is left,
 /// appends are blocked for the last step.
 pub const MOVED_SIZE_AT_ONCE: usize = 1024 * 1024;

@@ -58,7 +58,6 @@ mod written_start;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
@@ -663,12 +662,6 @@ impl Log {
         self.sync.unflushed_records()
     }
 
-    /// How long a small flush takes when it has the disk to itself; `None` until the journal has
-    /// measured that.
-    pub fn flush_time(&self) -> Option<Duration> {
-        Some(self.dir().journal().speed().commit_time()).filter(|time| !time.is_zero())
-    }
-
     /// Whether `flush.ms` asks for a flush now.
     pub(crate) fn is_flush_due(&self, now_ms: i64) -> bool {
         self.sync.is_due(now_ms, self.config().flush_ms)
@@ -736,6 +729,8 @@ impl Log {
             self.folder.close();
         }
         self.sync.remove_listeners();
+        // The session of a stopped follower may hold this log for long.
+        self.segments.active().recent().clear();
         // Syncs the batches that are only in the journal, and drops their entries there. A replay
         // could otherwise write into the files of a later log of this name.
         self.folder.leave_journal().map(drop)

@@ -57,7 +57,7 @@ pub fn begin(survey: &Survey, before: &MovePlans, new: NewDrain) -> Result<Begun
         let mut queue = Queue::new(plans);
         let healing = plans.running().map(|plan| plan.goal).filter(|goal| goal.is_healing());
         let replaced = healing.filter_map(Goal::emptied_broker).collect();
-        // It needs room in the usual order, so that the rounds have other orders left.
+        // A new drain must fit without retries. That leaves them as a margin for later rounds.
         place(survey, plans, &replaced, &BTreeSet::new(), &mut loads.clone(), &mut queue);
         queue
     });

@@ -29,8 +29,8 @@ const WRITE_BYTES: usize = 1 << 20;
 /// protocol is recognized, however large the later responses may be.
 const FIRST_RESPONSE_BYTES_MAX: usize = 256 << 20;
 
-/// After a response, the buffer has room for two more of its size, up to this. Otherwise most
-/// responses would take two reads.
+/// After a response, the buffer has room for two more of its size, up to this, and takes at most
+/// twice that. Otherwise most responses would take two reads.
 const READ_AHEAD_BYTES_MAX: usize = 64 << 10;
 
 const CLOSED: &str = "the broker closed the connection";

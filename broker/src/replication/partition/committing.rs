@@ -38,7 +38,7 @@ impl Partition {
     /// about to wait for it.
     pub(super) fn flush_for_commit(&self) {
         if !self.leading().is_some_and(Leading::defers_flush) {
-            self.log().request_flush();
+            self.replica.request_flush();
         }
     }
 
@@ -119,8 +119,8 @@ impl Partition {
     /// Called when more of the log is on disk. This matters with page-cache durability too: an
     /// append from before a change of the topic's durability may still wait for the flush.
     pub(super) fn flushed(&self) {
-        // Recursive, because a flush may complete on the thread that requested it, which may hold
-        // the role's lock already; a plain read would deadlock behind a waiting writer.
+        // Recursive, because a thread that syncs the log itself may hold the role's lock already; a
+        // plain read would deadlock behind a waiting writer.
         let leading = Leading::of(self.role.read_recursive(), &self.replica);
         if let Some(offset) = leading.and_then(Leading::advance) {
             self.watchers().committed(offset);

@@ -9,6 +9,7 @@ use std::sync::atomic::Ordering;
 
 use ottla_common::clock::monotonic_ms;
 use ottla_common::types::{BrokerEpoch, BrokerId};
+use ottla_metadata::limits::DEFERRED_SIZE_MAX;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_storage::error::AppendError;
 use ottla_storage::log::producers::verification::PlannedWrite;
@@ -166,9 +167,11 @@ impl<'a> Leading<'a> {
     }
 
     /// Whether [`Leading::advance`] will request the flush of the appended records.
-    pub(in crate::replication) fn defers_flush(self) -> bool {
+    pub(super) fn defers_flush(self) -> bool {
         let log = &self.replica.log;
-        self.leadership().defer_flush(log.ends(), || log.local().flush_time())
+        let flush_time = || log.local().dir().client_delay().usual_flush();
+        self.replica.unflushed_size() < DEFERRED_SIZE_MAX
+            && self.leadership().defer_flush(log.ends(), flush_time)
     }
 
     pub(super) fn acknowledged_end(&self) -> i64 {
@@ -200,7 +203,7 @@ impl<'a> Leading<'a> {
             leadership.advance_unconfirmed(ends, settings)?
         };
         if leadership.take_due_flush(ends) {
-            log.request_flush();
+            self.replica.request_flush();
         }
         if log.local().set_high_watermark(offset) < offset {
             // Without the guard, a panic on a connection's task would end only that connection.

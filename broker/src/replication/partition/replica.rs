@@ -7,7 +7,6 @@ use std::sync::atomic::{AtomicBool, AtomicI32, AtomicUsize, Ordering};
 use arc_swap::ArcSwap;
 use ottla_bucket::rules;
 use ottla_common::cluster_tree::RemoteLog;
-use ottla_metadata::limits::UNFLUSHED_SIZE_MAX;
 use ottla_storage::formats::leader_epochs::EpochEnd;
 use ottla_storage::trusted_clock::TrustedClock;
 use parking_lot::Mutex;
@@ -33,7 +32,7 @@ pub struct Replica {
     pub(super) settings: ArcSwap<PartitionSettings>,
     throttles: ReplicaThrottles,
     /// Bytes appended since the last flush request.
-    pub(super) unflushed_size: AtomicUsize,
+    unflushed_size: AtomicUsize,
     /// How many [`WritePause`](super::pause::WritePause)s exist.
     pub(super) pauses: AtomicUsize,
     /// Whether the log cannot be a leftover of an earlier assignment.
@@ -173,10 +172,19 @@ impl Replica {
         !self.needs_disk() && !self.log.local().dir().health().are_writes_stuck()
     }
 
-    /// Whether so much is unflushed that the next client to wait for a commit would wait long.
-    pub(super) fn is_far_ahead_of_the_disk(&self, appended_size: usize) -> bool {
-        let before = self.unflushed_size.fetch_add(appended_size, Ordering::Relaxed);
-        before + appended_size >= UNFLUSHED_SIZE_MAX
+    /// Returns how many bytes a leader has appended since it last requested a flush.
+    pub(super) fn add_unflushed(&self, appended_size: usize) -> usize {
+        self.unflushed_size.fetch_add(appended_size, Ordering::Relaxed) + appended_size
+    }
+
+    pub(super) fn unflushed_size(&self) -> usize {
+        self.unflushed_size.load(Ordering::Relaxed)
+    }
+
+    /// Requests a flush of what a leader has appended.
+    pub(super) fn request_flush(&self) {
+        self.unflushed_size.store(0, Ordering::Relaxed);
+        self.log.request_flush();
     }
 
     /// Requests a flush of records that no client waits for, with disk durability. Monitoring and
@@ -186,7 +194,7 @@ impl Replica {
     pub(crate) fn flush_tail(&self) {
         let ends = self.log.ends();
         if self.needs_disk() && ends.flushed_offset < ends.log_end_offset {
-            self.log.request_flush();
+            self.request_flush();
         }
     }
 

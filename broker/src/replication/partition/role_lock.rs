@@ -1,5 +1,6 @@
 //! The lock around a partition's role. A waiting change keeps new readers out, so that a stream of
-//! appends cannot delay it. Only a thread that may be a reader already passes it.
+//! appends cannot delay it. Only `read_recursive` bypasses the change, because its caller may
+//! hold a read lock already and would deadlock.
 
 use std::time::{Duration, Instant};
 

@@ -1,11 +1,10 @@
 //! The writes of a leader: records of clients and of the broker itself, the batches of a mirror's
 //! source, transaction markers, and deletions.
 
-use std::sync::atomic::Ordering;
-
 use bytes::Bytes;
 use ottla_common::clock::wall_time_ms;
 use ottla_common::verification::Verification;
+use ottla_metadata::limits::UNFLUSHED_SIZE_MAX;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::record_batch::BatchHeader;
 use ottla_protocol::records::{BatchOptions, EndTransactionMarker};
@@ -84,16 +83,13 @@ impl Partition {
                 false
             }
             Durability::Disk => {
-                acks == ACKS_ALL
-                    || self.watchers().waiters().has_readers()
-                    || self.replica.is_far_ahead_of_the_disk(info.size_bytes)
+                let is_far_ahead =
+                    self.replica.add_unflushed(info.size_bytes) >= UNFLUSHED_SIZE_MAX;
+                is_far_ahead || acks == ACKS_ALL || self.watchers().waiters().has_readers()
             }
         };
-        if is_disk_awaited || info.flush_due {
-            self.replica.unflushed_size.store(0, Ordering::Relaxed);
-        }
         if info.flush_due {
-            self.log().request_flush();
+            self.replica.request_flush();
         } else if is_disk_awaited {
             self.flush_for_commit();
         }

@@ -1,15 +1,18 @@
 //! A leader with distant followers defers its flushes, and none of them gets lost.
 
+use ottla_metadata::limits::DEFERRED_SIZE_MAX;
+
 use super::*;
 use crate::replication::partition::{ACKS_ALL, AppendRequest};
 use crate::replication::rules::leadership::{IsrRound, Outcome};
+use crate::replication::waiting::FetchWaiter;
 
 /// Far beyond the flush time of any disk.
 const DISTANT_MS: u64 = 10_000_000;
 
-fn write(partition: &Partition) {
+fn write(partition: &Partition, value_bytes: usize) {
     let mut builder = BatchBuilder::new(BatchOptions::default());
-    builder.append(1, None, Some(b"v"), &[]).unwrap();
+    builder.append(1, None, Some(&vec![0; value_bytes]), &[]).unwrap();
     let (records, verification) = (builder.build().unwrap(), Verification::NotNeeded);
     let request =
         AppendRequest { records, acks: ACKS_ALL, verification, may_reuse_sequence: false };
@@ -38,39 +41,60 @@ async fn until(condition: impl Fn() -> bool) {
     }
 }
 
-/// A leader whose last record, which ends at the returned offset, waits for a deferred flush.
-async fn deferring(folder: &tempfile::TempDir) -> (Arc<Partition>, i64) {
+fn flushed(partition: &Partition) -> i64 {
+    partition.log().ends().flushed_offset
+}
+
+/// A leader with two records on disk, one of them committed, and a third whose flush is deferred.
+async fn deferring(folder: &tempfile::TempDir) -> Arc<Partition> {
     let config = LogManagerConfig::new(vec![folder.path().to_owned()], BROKER);
-    let logs = LogManager::open(LogManagerConfig { journal_bytes_max: 4 << 20, ..config }, 0);
-    let partition = partition_in(logs.unwrap(), Arc::new(|_| true));
+    let logs =
+        LogManager::open(LogManagerConfig { flush_threads_per_dir: 1, ..config }, 0).unwrap();
+    let partition = partition_in(logs.clone(), Arc::new(|_| true));
     partition.apply(&led_for_two(), Some(BrokerEpoch(0))).unwrap();
     partition.configure(PartitionSettings { min_insync: 2, ..settings(Durability::Disk) });
-    let log = partition.log().local();
-    // The journal measures the disk when flushes first need it.
-    while log.flush_time().is_none() || log.log_end_offset() < 2 {
-        write(&partition);
-        until(|| log.offsets().flushed == log.log_end_offset()).await;
-    }
+    let (name, id) = (TopicPartition::new("other", 0), TopicId::random().unwrap());
+    let other = logs.get_or_create(&name, id, Arc::default(), 0).unwrap();
+    // The one thread flushes in order. Twice, since a log that it is flushing may queue again.
+    let flush_requested = async || {
+        for _ in 0..2 {
+            append_one(&other);
+            logs.flusher().request(&other);
+            until(|| other.offsets().flushed == other.log_end_offset()).await;
+        }
+    };
+    (0..2).for_each(|_| write(&partition, 1));
+    flush_requested().await;
     report(&partition, 1);
-    write(&partition);
-    assert!(partition.leading().unwrap().defers_flush());
-    let end = log.log_end_offset();
-    (partition, end)
+    write(&partition, 1);
+    // Nor does a consumer that waits for it bring the flush.
+    partition.watch(&mut FetchWaiter::new());
+    flush_requested().await;
+    assert_eq!((partition.high_watermark(), flushed(&partition)), (1, 2));
+    partition
 }
 
 #[tokio::test]
 async fn the_follower_s_report_brings_the_flush_and_the_commit_waits_for_it() {
     let folder = ottla_testing::folder();
-    let (partition, end) = deferring(&folder).await;
-    report(&partition, end);
-    assert_eq!(partition.committed(end, 0, soon()).await, Ok(()));
-    assert_eq!(partition.log().ends().flushed_offset, end);
+    let partition = deferring(&folder).await;
+    report(&partition, 3);
+    assert_eq!(partition.committed(3, 0, soon()).await, Ok(()));
+    assert_eq!(flushed(&partition), 3);
+}
+
+#[tokio::test]
+async fn a_large_flush_is_not_deferred() {
+    let folder = ottla_testing::folder();
+    let partition = deferring(&folder).await;
+    write(&partition, DEFERRED_SIZE_MAX);
+    until(|| flushed(&partition) == 4).await;
 }
 
 #[tokio::test]
 async fn a_leader_flushes_when_its_isr_shrinks_even_if_it_cannot_commit() {
     let folder = ottla_testing::folder();
-    let (partition, end) = deferring(&folder).await;
+    let partition = deferring(&folder).await;
     let round = IsrRound {
         now_ms: 1_000,
         lag_time_max_ms: 1,
@@ -80,14 +104,14 @@ async fn a_leader_flushes_when_its_isr_shrinks_even_if_it_cannot_commit() {
     let proposal = partition.propose_isr(&round).unwrap();
     assert_eq!(proposal.leaving, [BrokerId(2)]);
     partition.resolve_isr(&proposal, Outcome::Written);
-    until(|| partition.log().ends().flushed_offset == end).await;
+    until(|| flushed(&partition) == 3).await;
     assert_eq!(partition.high_watermark(), 1);
 }
 
 #[tokio::test]
 async fn a_leader_flushes_when_it_is_deposed() {
     let folder = ottla_testing::folder();
-    let (partition, end) = deferring(&folder).await;
+    let partition = deferring(&folder).await;
     partition.apply(&led_elsewhere(1, None), Some(BrokerEpoch(0))).unwrap();
-    until(|| partition.log().ends().flushed_offset == end).await;
+    until(|| flushed(&partition) == 3).await;
 }

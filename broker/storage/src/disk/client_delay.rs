@@ -25,6 +25,9 @@ const SLOW_FLUSH: Duration = Duration::from_millis(2);
 /// More is forgotten: it may be from long ago, or from a disk that hung.
 const DELAY_MAX: Duration = Duration::from_millis(50);
 
+/// Each flush has a weight of one in this many in [`ClientDelay::usual_flush`].
+pub(crate) const AVERAGED_FLUSHES: u64 = 8;
+
 /// The rate of the appends is measured over at least this long.
 const RATE_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -63,6 +66,7 @@ impl AppendRate {
 pub struct ClientDelay {
     /// The time in slow flushes for which no job has paused yet.
     delay: Mutex<Duration>,
+    usual_flush_us: AtomicU64,
     to_all_logs: AppendRate,
     to_compacted_logs: AppendRate,
 }
@@ -76,10 +80,19 @@ impl ClientDelay {
     }
 
     pub fn note_flush(&self, took: Duration) {
+        let took_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
+        let average =
+            |usual_us| usual_us - usual_us / AVERAGED_FLUSHES + took_us / AVERAGED_FLUSHES;
+        self.usual_flush_us.update(Ordering::Relaxed, Ordering::Relaxed, average);
         if took >= SLOW_FLUSH {
             let mut delay = self.delay.lock();
             *delay = delay.saturating_add(took).min(DELAY_MAX);
         }
+    }
+
+    /// The moving average of how long a flush takes, in the journal or in a log's own files.
+    pub fn usual_flush(&self) -> Duration {
+        Duration::from_micros(self.usual_flush_us.load(Ordering::Relaxed))
     }
 
     /// How long a reader has to pause after a step that has ended `now`.

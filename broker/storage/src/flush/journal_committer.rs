@@ -12,7 +12,6 @@
 //! The journal has two files, which it fills in turn. A **lap** is one filling of a file.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use ottla_common::tasks;
@@ -22,22 +21,21 @@ use tokio::sync::Notify;
 
 use super::journal_upkeep::JournalUpkeep;
 use crate::dir::log_dirs::LogDir;
+use crate::disk::client_delay::AVERAGED_FLUSHES;
 use crate::journal::format::CommitBuffer;
 use crate::log::Log;
 use crate::log::sync::{JournalOffer, JournaledFlush};
 
-/// A driver commits by itself while commits take less than this on average. Sockets may go
-/// unwatched for that long.
+/// A driver commits by itself while flushes take less than this on average. Sockets may go
+/// unwatched during such a commit, and for up to two [`STALL_CHECK_INTERVAL`]s if it hangs.
 const FAST_COMMIT: Duration = Duration::from_millis(2);
 
 /// How often the committer's thread looks at a busy driver.
 const STALL_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Each commit has a weight of one in this many in `recent_commit_us`. So a commit that the stall
-/// watch can notice ends the driver's commits at once.
-const AVERAGED_COMMITS: u64 = 8;
+// One commit that the stall watch can notice ends the driver's commits.
 const _: () = assert!(
-    FAST_COMMIT.as_micros() * (AVERAGED_COMMITS as u128) < STALL_CHECK_INTERVAL.as_micros()
+    FAST_COMMIT.as_micros() * (AVERAGED_FLUSHES as u128) < STALL_CHECK_INTERVAL.as_micros()
 );
 
 /// Has a log sync its own files.
@@ -85,8 +83,6 @@ pub(crate) struct JournalCommitter {
     upkeep: JournalUpkeep,
     /// Held during a commit.
     buffer: FairMutex<CommitBuffer>,
-    /// The moving average of how long a commit takes.
-    recent_commit_us: AtomicU64,
 }
 
 impl JournalCommitter {
@@ -99,7 +95,6 @@ impl JournalCommitter {
             work: Mutex::default(),
             commit_due: Condvar::new(),
             buffer: FairMutex::default(),
-            recent_commit_us: AtomicU64::new(0),
         }
     }
 
@@ -171,7 +166,7 @@ impl JournalCommitter {
     }
 
     fn is_fast(&self) -> bool {
-        Duration::from_micros(self.recent_commit_us.load(Ordering::Relaxed)) < FAST_COMMIT
+        self.dir.client_delay().usual_flush() < FAST_COMMIT
     }
 
     /// The committer's thread. Returns when it is stopped and no log waits.
@@ -298,12 +293,7 @@ impl JournalCommitter {
         taken.iter_mut().for_each(|(_, flush)| flush.note_lap(outcome.lap));
         // Lap 0 means that nothing was written, so the time says nothing about the disk.
         if outcome.lap > 0 {
-            let took = began.elapsed();
-            self.dir.client_delay().note_flush(took);
-            let took_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
-            let recent_us = self.recent_commit_us.load(Ordering::Relaxed);
-            let recent_us = recent_us - recent_us / AVERAGED_COMMITS + took_us / AVERAGED_COMMITS;
-            self.recent_commit_us.store(recent_us, Ordering::Relaxed);
+            self.dir.client_delay().note_flush(began.elapsed());
         }
         self.upkeep.note_commit(&outcome);
         outcome.is_on_disk

@@ -106,7 +106,7 @@ impl DiskSpeed {
         }
     }
 
-    pub(crate) fn commit_time(&self) -> Duration {
+    pub(super) fn commit_time(&self) -> Duration {
         Duration::from_secs_f64(self.seconds_per_commit)
     }
 

@@ -14,7 +14,8 @@ impl Log {
     pub fn read_recent(&self, request: LogReadRequest) -> Option<Bytes> {
         let LogReadRequest { offset, upper_bound, max_bytes, .. } = request;
         let segment = self.segments.active();
-        let (position, bytes) = segment.recent().read(offset..upper_bound, max_bytes)?;
+        let memory = self.dir().recent_memory();
+        let (position, bytes) = segment.recent().read(offset..upper_bound, max_bytes, memory)?;
         // A follower that has met damage must get bytes that were verified.
         let is_trusted = !segment.is_distrusted(position) && !segment.is_damaged();
         let is_readable = self.check_readable(offset).is_ok()

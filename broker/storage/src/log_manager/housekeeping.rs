@@ -37,6 +37,10 @@ impl LogManager {
         let is_clock_trusted = self.config.clock.is_trusted();
         let expiry = is_clock_trusted && is_due(&self.last_expiry_ms, interval_ms);
         let ageing = is_due(&self.last_ageing_ms, FRESH_MS);
+        if ageing {
+            // A log that cannot commit, as on a disk that hangs, would keep its part of the budget.
+            logs.iter().for_each(|log| log.segments().active().recent().clear());
+        }
         // Files with unsynced data cannot be closed, so when too many are open, flushes are due.
         let is_crowded = self.config.file_system.is_crowded();
         for dir in self.dirs.iter().filter(|dir| dir.is_responsive()) {
@@ -71,8 +75,6 @@ impl LogManager {
             }
             if ageing {
                 log.damage().age();
-                // A log that cannot commit would keep its part of the budget for good.
-                log.segments().active().recent().clear();
             }
             if expiry {
                 log.expire_producers(

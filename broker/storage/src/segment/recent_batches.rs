@@ -50,10 +50,6 @@ impl RecentMemory {
         Self::new(share.unwrap_or(usize::MAX).clamp(RECENT_MEMORY_MIN, RECENT_MEMORY_MAX))
     }
 
-    pub fn size(&self) -> usize {
-        self.size
-    }
-
     pub fn used(&self) -> usize {
         self.used.load(Ordering::Relaxed)
     }
@@ -186,8 +182,13 @@ impl RecentBatches {
     }
 
     /// The position and the bytes of the whole appends with these offsets, if all are here and take
-    /// at most `max_bytes`.
-    pub(crate) fn read(&self, offsets: Range<i64>, max_bytes: usize) -> Option<(u64, Bytes)> {
+    /// at most `max_bytes`. Several are joined, if the budget has room for that.
+    pub(crate) fn read(
+        &self,
+        offsets: Range<i64>,
+        max_bytes: usize,
+        memory: &Arc<RecentMemory>,
+    ) -> Option<(u64, Bytes)> {
         let appends = &self.appends;
         let first = appends.binary_search_by_key(&offsets.start, |kept| kept.append.offsets.start);
         let last = appends.binary_search_by_key(&offsets.end, |kept| kept.append.offsets.end);
@@ -200,8 +201,7 @@ impl RecentBatches {
         if first == last {
             return Some((position, appends.get(first)?.bytes.clone()));
         }
-        let mut joined = Vec::with_capacity(length);
-        appends.range(first..=last).for_each(|kept| joined.extend_from_slice(&kept.bytes));
-        Some((position, joined.into()))
+        let buffers = appends.range(first..=last).map(|kept| IoSlice::new(&kept.bytes));
+        Some((position, memory.copy(buffers, length)?))
     }
 }

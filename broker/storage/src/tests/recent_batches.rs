@@ -75,6 +75,9 @@ fn a_leader_keeps_batches_until_they_are_committed() {
     let too_small =
         LogReadRequest { offset: 0, max_bytes: 300, min_one_batch: true, upper_bound: 6 };
     assert_eq!(log.read_recent(too_small), None);
+    let (before, joined) = (manager.recent_memory().used(), recent_from(log, 0).unwrap());
+    assert!(manager.recent_memory().used() >= before + joined.len());
+    drop(joined);
 
     log.set_high_watermark(4);
     assert_eq!(recent_from(log, 2), None);
@@ -142,6 +145,15 @@ fn a_repair_drops_the_batches_and_a_suspect_segment_is_read_from_its_file() {
     append(log, plain(2, NOW_MS)).unwrap();
     assert!(recent_from(log, 2).is_some());
     log.segments().active().overwrite(0, &in_file_from(log, 0)).unwrap();
+    assert_eq!(manager.recent_memory().used(), 0);
+}
+
+#[test]
+fn a_deleted_log_lets_go_although_somebody_holds_it() {
+    let (_dir, manager, logs) = logs_with(1 << 20, 1);
+    append(&logs[0], plain(2, NOW_MS)).unwrap();
+    assert!(manager.recent_memory().used() > 0);
+    assert!(manager.delete(logs[0].topic_partition()).unwrap());
     assert_eq!(manager.recent_memory().used(), 0);
 }
 

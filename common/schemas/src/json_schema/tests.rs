@@ -281,6 +281,7 @@ fn no_schema_makes_a_payload_check_run_away() {
             (long(&Vec::from_iter(reversed).join(",")), "{\"a\":1}"),
             (json(&wide), "1"),
             (chain("{'allOf':[@,@]}", 60), "1"),
+            (chain("{'allOf':[@,@],'unevaluatedProperties':false}", 40), "{\"a\":1}"),
             (chain("{'allOf':[@,@],'unevaluatedProperties':false}", 60), "{\"a\":1}"),
             (chain("{'allOf':[@]}", 990), "1"),
             (json(twice), &deep),

@@ -26,18 +26,14 @@ impl Leadership {
     }
 
     /// A client waits for the commit of appended records. Returns whether their flush waits for
-    /// [`Leadership::take_due_flush`]. `flush_time` is that of the leader's disk, if it is known.
-    pub(crate) fn defer_flush(
-        &mut self,
-        own: Ends,
-        flush_time: impl FnOnce() -> Option<Duration>,
-    ) -> bool {
+    /// [`Leadership::take_due_flush`]. `flush_time` is the usual one on the leader's disk.
+    pub(crate) fn defer_flush(&mut self, own: Ends, flush_time: impl FnOnce() -> Duration) -> bool {
         let in_sync = self.record.isr.iter().filter_map(|id| self.followers.get(id));
         let round_trip_ms = in_sync.map(|follower| follower.round_trip_ms).max().unwrap_or(0);
         let longest_flush = Duration::from_millis(round_trip_ms) / FLUSHES_PER_ROUND_TRIP_MIN;
         self.is_flush_deferred = self.high_watermark() < own.flushed_offset
             && round_trip_ms >= DISTANT_FROM_MS
-            && flush_time().is_some_and(|time| time <= longest_flush);
+            && flush_time() <= longest_flush;
         self.is_flush_deferred
     }
 

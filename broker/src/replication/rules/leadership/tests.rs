@@ -444,21 +444,20 @@ fn a_wait_that_has_failed_is_not_repeated_at_once() {
 #[test]
 fn a_flush_is_deferred_only_behind_a_distant_follower_and_uncommitted_records_on_disk() {
     let own = Ends { log_end_offset: 14, flushed_offset: 12 };
-    let defers = |isr: &[i32], committed, round_trip_ms, flush_micros: Option<u64>| {
+    let defers = |isr: &[i32], committed, round_trip_ms, flush_micros| {
         let mut leadership = led_by_one(isr);
         for follower in [2, 3] {
             fetch(&mut leadership, follower, committed, 14, 0);
         }
         leadership.note_round_trip(BrokerId(3), round_trip_ms);
         leadership.advance(own, settings(2));
-        leadership.defer_flush(own, || flush_micros.map(std::time::Duration::from_micros))
+        leadership.defer_flush(own, || std::time::Duration::from_micros(flush_micros))
     };
-    assert!(defers(&[1, 2, 3], 11, 20, Some(200)));
-    assert!(!defers(&[1, 2, 3], 12, 20, Some(200)), "the next commit needs this flush");
-    assert!(!defers(&[1, 2, 3], 11, 3, Some(200)), "the followers are near");
-    assert!(!defers(&[1, 2], 11, 20, Some(200)), "commits do not wait for the distant one");
-    assert!(!defers(&[1, 2, 3], 11, 20, Some(8_000)), "a later flush would delay the commit");
-    assert!(!defers(&[1, 2, 3], 11, 20, None));
+    assert!(defers(&[1, 2, 3], 11, 20, 200));
+    assert!(!defers(&[1, 2, 3], 12, 20, 200), "the next commit needs this flush");
+    assert!(!defers(&[1, 2, 3], 11, 3, 200), "the followers are near");
+    assert!(!defers(&[1, 2], 11, 20, 200), "commits do not wait for the distant one");
+    assert!(!defers(&[1, 2, 3], 11, 20, 8_000), "a later flush would delay the commit");
 }
 
 #[test]
@@ -467,7 +466,7 @@ fn a_deferred_flush_is_due_once_when_the_high_watermark_stops_at_the_leader_s_di
     let mut leadership = led_by_one(&[1, 2]);
     fetch(&mut leadership, 2, 10, 14, 0);
     leadership.note_round_trip(BrokerId(2), 20);
-    assert!(leadership.defer_flush(own, || Some(std::time::Duration::from_micros(200))));
+    assert!(leadership.defer_flush(own, || std::time::Duration::from_micros(200)));
     let mut after_report = |end| {
         fetch(&mut leadership, 2, end, 14, 0);
         leadership.advance(own, settings(2));

@@ -67,8 +67,10 @@ impl Site {
         until(|| self.log.unflushed_records() == 0);
     }
 
-    fn write_until(&self, condition: impl Fn() -> bool) {
+    /// Each flush begins with the disk judged to be fast, since the test's may not be.
+    fn write_fast_until(&self, condition: impl Fn() -> bool) {
         until(|| {
+            (0..200).for_each(|_| self.log.dir().client_delay().note_flush(Duration::ZERO));
             self.write();
             condition()
         });
@@ -118,7 +120,7 @@ fn the_runtime_keeps_running_while_a_driver_waits_for_the_disk() {
     let runtime = site.drive();
     // Never fires. A pending timer makes an idle worker watch the timers.
     runtime.spawn(async { tokio::time::sleep(Duration::from_secs(3600)).await });
-    site.write_until(|| disk.has_fired.lock().is_some());
+    site.write_fast_until(|| disk.has_fired.lock().is_some());
     assert_eq!(*disk.has_fired.lock(), Some(true));
 }
 
@@ -153,19 +155,20 @@ fn a_worker_commits_while_the_disk_is_fast_and_not_while_it_is_slow() {
     let _runtime = site.drive();
     let on_workers = || disk.on_workers.load(Ordering::SeqCst);
     let on_the_thread = || disk.on_the_thread.load(Ordering::SeqCst);
-    site.write_until(|| on_workers() > 0);
+    site.write_fast_until(|| on_workers() > 0);
 
     disk.is_slow.store(true, Ordering::SeqCst);
     let (worker_before, thread_before) = (on_workers(), on_the_thread());
-    site.write_until(|| on_the_thread() >= thread_before + 5);
+    until(|| {
+        site.write();
+        on_the_thread() >= thread_before + 5
+    });
     // The commit that finds out, which may also grow the journal's file.
     assert!(on_workers() <= worker_before + 2);
 
     disk.is_slow.store(false, Ordering::SeqCst);
     let worker_before = on_workers();
-    // Without room in memory, the test's folder may be on a disk that is always slow.
-    let is_always_slow = || site.log.flush_time() > Some(Duration::from_millis(1));
-    site.write_until(|| on_workers() > worker_before || is_always_slow());
+    site.write_fast_until(|| on_workers() > worker_before);
 }
 
 #[test]
