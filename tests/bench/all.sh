@@ -33,7 +33,7 @@ measure background-lasting ./steady.py "${ottla[@]}" --jobs everything --seconds
 measure background-3 ./steady.py "${ottla[@]}" --jobs everything --brokers 3 --mb 15 --seconds 300 --rounds 1 --attempts 1
 measure replication ./compare_replication.py --binaries "$binaries" "${kafka[@]}" --only ottla --seconds 10 --warm-up 5 \
     --parts load failover --partitions 12 1200 --failover 1000
-measure cpu ./replicated.py "$binaries"
+measure cpu ./replicated.py "$binaries" --seconds 4
 measure distance ./production.py "${ottla[@]}" --parts kafka
 measure disks ./production.py "${ottla[@]}" --awake --parts capped spinning
 measure partitions ./partitions.py "${ottla[@]}" --rounds 3

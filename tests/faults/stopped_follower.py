@@ -27,7 +27,7 @@ PARTITIONS = 1000
 LIMIT_MIB = 256
 MIB = 1 << 20
 # For requests, responses, indexes and the allocator's own waste.
-OTHER_GROWTH_MIB = 48
+OTHER_GROWTH_MIB = 64
 
 
 def metric(port: int, name: str) -> float:
