@@ -17,8 +17,8 @@ const _: () = assert!(LOG_FILES_DIVISOR < IDLE_FILES_DIVISOR);
 /// busy; a stalled one leaves threads for the others.
 pub(crate) const DISK_READS_MAX: usize = 32;
 
-/// The newest batches of all logs stay in one part in this many of the memory, within the bounds
-/// below. A second of a fast disk's writes is enough, since commits take milliseconds.
+/// The budget for the newest batches of all logs is the memory divided by this, within the bounds
+/// below. It can be small, since a batch usually stays only for the milliseconds of its commit.
 pub(crate) const RECENT_MEMORY_DIVISOR: u64 = 64;
 pub(crate) const RECENT_MEMORY_MIN: usize = 2 << 20;
 pub(crate) const RECENT_MEMORY_MAX: usize = 64 << 20;

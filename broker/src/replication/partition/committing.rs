@@ -37,7 +37,7 @@ impl Partition {
     /// Requests the flush that a commit of the appended records needs, now or when commits are
     /// about to wait for it.
     pub(super) fn flush_for_commit(&self) {
-        if !self.leading().is_some_and(Leading::defers_flush) {
+        if !self.leading().is_some_and(Leading::try_defer_flush) {
             self.replica.request_flush();
         }
     }
@@ -130,7 +130,7 @@ impl Partition {
 
     /// Follows a change of the in-sync replicas, or of how many are needed.
     pub(super) fn in_sync_changed(&self) {
-        // The follower behind whose round trip a flush was deferred may have left.
+        // A flush may have been deferred for a distant follower that has now left.
         self.replica.flush_tail();
         self.advance();
         if !self.leading().is_some_and(|leading| leading.commits()) {

@@ -166,8 +166,8 @@ impl<'a> Leading<'a> {
         }
     }
 
-    /// Whether [`Leading::advance`] will request the flush of the appended records.
-    pub(super) fn defers_flush(self) -> bool {
+    /// Leaves the flush of the appended records to [`Leading::advance`], or returns false.
+    pub(super) fn try_defer_flush(self) -> bool {
         let log = &self.replica.log;
         let flush_time = || log.local().dir().client_delay().usual_flush();
         self.replica.unflushed_size() < DEFERRED_SIZE_MAX

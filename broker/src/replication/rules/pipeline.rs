@@ -16,6 +16,10 @@ use std::time::Duration;
 /// The most fetches that a leader holds for one connection.
 pub(crate) const DEPTH_MAX: usize = 16;
 
+/// The round trip from which a follower is distant. A busy machine alone adds a few milliseconds,
+/// and on a shorter link, a timer would delay records more than the wait for a credit does.
+pub(crate) const DISTANT_FROM_MS: u64 = 4;
+
 /// A response with this many bytes of records costs far more than its messages do, so neither side
 /// waits to save one.
 const LARGE_RESPONSE_BYTES: usize = 128 * 1024;

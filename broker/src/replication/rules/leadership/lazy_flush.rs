@@ -11,9 +11,7 @@ use std::time::Duration;
 use ottla_common::types::BrokerId;
 
 use super::{Ends, Leadership};
-
-/// Round trips are measured in whole milliseconds, and a busy machine adds a few.
-const DISTANT_FROM_MS: u64 = 4;
+use crate::replication::rules::pipeline::DISTANT_FROM_MS;
 
 /// The flush that a write may wait for must be small beside the round trip.
 const FLUSHES_PER_ROUND_TRIP_MIN: u32 = 10;

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::{DEPTH_MAX, LARGE_RESPONSE_BYTES, adapted};
+use super::{DEPTH_MAX, DISTANT_FROM_MS, LARGE_RESPONSE_BYTES, adapted};
 
 /// One response can travel while the follower flushes the one before.
 const DEPTH_MIN: usize = 2;
@@ -22,9 +22,6 @@ const RESPONSES_PER_ROUND_TRIP: u64 = 10;
 
 /// After a quiet time, this many more responses need no interval.
 const BURST: u64 = 2;
-
-/// On a shorter link, a timer would delay records more than the wait for a credit does.
-const SPREAD_FROM_MS: u64 = 4;
 
 /// Timers cannot keep a shorter interval.
 const INTERVAL_MIN_MICROS: u64 = 1_000;
@@ -139,7 +136,7 @@ impl Window {
     pub fn answer(&mut self, record_bytes: usize, now_ms: u64) {
         let interval = self.round_trip_ms().saturating_mul(1000) / RESPONSES_PER_ROUND_TRIP;
         let is_spaced = self.is_pipelined
-            && self.round_trip_ms() >= SPREAD_FROM_MS
+            && self.round_trip_ms() >= DISTANT_FROM_MS
             && record_bytes < LARGE_RESPONSE_BYTES
             && !self.has_surplus();
         if is_spaced {
