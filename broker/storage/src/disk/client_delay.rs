@@ -126,6 +126,15 @@ mod tests {
     }
 
     #[test]
+    fn the_usual_flush_recovers_from_a_disk_that_hung() {
+        let delay = ClientDelay::default();
+        delay.note_flush(600_000 * MS);
+        assert!(delay.usual_flush() > 1000 * MS);
+        (0..100).for_each(|_| delay.note_flush(MS));
+        assert!((MS..2 * MS).contains(&delay.usual_flush()));
+    }
+
+    #[test]
     fn a_job_that_delays_nobody_does_not_pause() {
         let delay = ClientDelay::default();
         (0..1000).for_each(|_| delay.note_flush(MS));

@@ -5,7 +5,7 @@
 //! A commit runs on the committer's thread, unless a **driver** is attached: a task of the async
 //! runtime, which gets its turn when the connection that asked has appended all that it has read.
 //! While the disk is fast, the driver commits by itself. That saves two wake-ups of threads, which
-//! cost more CPU time than the commit, and requests gather meanwhile for the next one. The
+//! cost about as much CPU time as the commit, and requests gather meanwhile for the next one. The
 //! committer's thread then only looks now and then whether the disk has stalled, or the driver
 //! cannot run.
 //!
@@ -48,16 +48,6 @@ pub(crate) struct CommitDriver {
     pub(crate) runtime: Handle,
 }
 
-impl CommitDriver {
-    /// The driver's thread has been waiting for the disk for longer than [`STALL_CHECK_INTERVAL`].
-    /// It may be the worker that watched sockets and timers. A new task wakes a sleeping worker,
-    /// which takes that over.
-    fn report_stall(&self) {
-        let _in_runtime = self.runtime.enter();
-        tasks::spawn(async {});
-    }
-}
-
 #[derive(Default)]
 struct Work {
     logs: Vec<Arc<Log>>,
@@ -72,6 +62,21 @@ struct Work {
     /// The committer's thread is to take `logs`. Stays set during its commit.
     is_thread_called: bool,
     is_stopping: bool,
+}
+
+impl Work {
+    fn is_driver_committing(&self) -> bool {
+        self.driver_steps % 2 == 1
+    }
+
+    /// A driver that is in a commit may be on the worker that watched sockets and timers. A new
+    /// task wakes a sleeping worker, which takes that over.
+    fn relieve_worker(&self) {
+        if let Some(driver) = self.driver.as_ref().filter(|_| self.is_driver_committing()) {
+            let _in_runtime = driver.runtime.enter();
+            tasks::spawn(async {});
+        }
+    }
 }
 
 pub(crate) struct JournalCommitter {
@@ -162,6 +167,9 @@ impl JournalCommitter {
         if !rest.is_empty() {
             work.logs.splice(..0, rest.iter().cloned());
             self.call_thread(&mut work);
+        } else if !work.logs.is_empty() {
+            // A stall has ended the watch, and further logs call nobody.
+            self.watch_driver(&mut work);
         }
     }
 
@@ -181,6 +189,8 @@ impl JournalCommitter {
             while !work.is_thread_called && !work.is_stopping {
                 self.wait_and_watch(&mut work);
             }
+            // This thread is about to wait for the driver's commit, so it cannot watch it.
+            work.relieve_worker();
             let is_stopping = work.is_stopping;
             drop(work);
             self.commit_now();
@@ -202,9 +212,8 @@ impl JournalCommitter {
         }
         // The driver has been in one commit all the time, or in none.
         work.is_watching = false;
-        if steps % 2 == 1 {
-            work.driver.iter().for_each(|driver| driver.report_stall());
-        } else if !work.logs.is_empty() {
+        work.relieve_worker();
+        if !work.is_driver_committing() && !work.logs.is_empty() {
             (work.is_driver_late, work.is_thread_called) = (true, true);
         }
     }

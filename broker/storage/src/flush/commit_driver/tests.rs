@@ -3,11 +3,12 @@
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ottla_common::types::{BrokerId, TopicId, TopicPartition};
 use ottla_common::verification::Verification;
 use ottla_protocol::records::{BatchBuilder, BatchOptions};
+use ottla_testing::until;
 use parking_lot::Mutex;
 use tokio::runtime::Runtime;
 
@@ -16,42 +17,53 @@ use crate::disk::files::{FaultHook, FileOperation, FileSystem, Verdict};
 use crate::log::{AppendOrigin, Keep, LeaderAppend, Log};
 use crate::log_manager::{LogManager, LogManagerConfig};
 
-const TIMEOUT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// One log with a journal.
+/// One log, in a directory with a journal.
 struct Site {
     logs: Arc<LogManager>,
     log: Arc<Log>,
-    _dir: tempfile::TempDir,
+    folder: Arc<tempfile::TempDir>,
 }
 
 impl Site {
     fn on(file_system: FileSystem) -> Self {
-        let dir = ottla_testing::folder();
+        Self::in_one_of(1, file_system)
+    }
+
+    fn in_one_of(dir_count: usize, file_system: FileSystem) -> Self {
+        let folder = Arc::new(ottla_testing::folder());
+        let dirs = (0..dir_count).map(|number| folder.path().join(number.to_string()));
         let config = LogManagerConfig {
             journal_bytes_max: 1 << 20,
             file_system,
-            ..LogManagerConfig::new(vec![dir.path().to_owned()], BrokerId(1))
+            ..LogManagerConfig::new(dirs.collect(), BrokerId(1))
         };
-        let logs = LogManager::open(config, 0).unwrap();
-        let (name, id) = (TopicPartition::new("t", 0), TopicId::random().unwrap());
+        Self::with_log("t", LogManager::open(config, 0).unwrap(), folder)
+    }
+
+    /// Another log of the same broker, in its emptiest directory.
+    fn neighbour(&self) -> Self {
+        Self::with_log("other", self.logs.clone(), self.folder.clone())
+    }
+
+    fn with_log(topic: &str, logs: Arc<LogManager>, folder: Arc<tempfile::TempDir>) -> Self {
+        let (name, id) = (TopicPartition::new(topic, 0), TopicId::random().unwrap());
         let log = logs.get_or_create(&name, id, Arc::default(), 0).unwrap();
-        Self { logs, log, _dir: dir }
+        Self { logs, log, folder }
     }
 
-    fn committer(&self) -> Arc<JournalCommitter> {
-        self.logs.flusher().committers().remove(0)
-    }
-
-    fn drive(&self) -> Runtime {
+    fn drive(&self, workers: usize) -> Runtime {
         let mut builder = tokio::runtime::Builder::new_multi_thread();
-        let runtime = builder.worker_threads(2).enable_time().build().unwrap();
-        runtime.spawn(drive_commits(self.committer(), Shutdown::new()));
+        let runtime = builder.worker_threads(workers).enable_time().build().unwrap();
+        for committer in self.logs.flusher().committers() {
+            runtime.spawn(drive_commits(committer, Shutdown::new()));
+        }
         runtime
     }
 
-    /// Appends a batch of many records, and waits until it is on disk.
-    fn write(&self) {
+    /// Appends a batch of many records, and requests its flush.
+    fn append(&self) {
         let mut batch = BatchBuilder::new(BatchOptions::default());
         (0..200).for_each(|_| _ = batch.append(0, None, Some(b"v"), &[]).unwrap());
         let append = LeaderAppend {
@@ -64,24 +76,24 @@ impl Site {
         };
         self.log.append_as_leader(batch.build().unwrap(), append).unwrap();
         self.logs.flusher().request(&self.log);
+    }
+
+    fn write(&self) {
+        self.append();
         until(|| self.log.unflushed_records() == 0);
+    }
+
+    fn judge_fast(&self) {
+        (0..200).for_each(|_| self.log.dir().client_delay().note_flush(Duration::ZERO));
     }
 
     /// Each flush begins with the disk judged to be fast, since the test's may not be.
     fn write_fast_until(&self, condition: impl Fn() -> bool) {
         until(|| {
-            (0..200).for_each(|_| self.log.dir().client_delay().note_flush(Duration::ZERO));
+            self.judge_fast();
             self.write();
             condition()
         });
-    }
-}
-
-fn until(condition: impl Fn() -> bool) {
-    let deadline = Instant::now() + TIMEOUT;
-    while !condition() {
-        assert!(Instant::now() < deadline, "timed out");
-        std::thread::sleep(Duration::from_micros(200));
     }
 }
 
@@ -106,7 +118,7 @@ impl FaultHook for StalledDisk {
                 runtime.block_on(timer);
                 let _ = fired.send(());
             });
-            let has_fired = has_fired.recv_timeout(TIMEOUT / 2).is_ok();
+            let has_fired = has_fired.recv_timeout(TIMEOUT).is_ok();
             *self.has_fired.lock() = Some(has_fired);
         }
         Verdict::Proceed
@@ -117,7 +129,7 @@ impl FaultHook for StalledDisk {
 fn the_runtime_keeps_running_while_a_driver_waits_for_the_disk() {
     let disk = Arc::new(StalledDisk::default());
     let site = Site::on(FileSystem::with_hook(disk.clone()));
-    let runtime = site.drive();
+    let runtime = site.drive(2);
     // Never fires. A pending timer makes an idle worker watch the timers.
     runtime.spawn(async { tokio::time::sleep(Duration::from_secs(3600)).await });
     site.write_fast_until(|| disk.has_fired.lock().is_some());
@@ -152,7 +164,7 @@ impl FaultHook for WatchedDisk {
 fn a_worker_commits_while_the_disk_is_fast_and_not_while_it_is_slow() {
     let disk = Arc::new(WatchedDisk::default());
     let site = Site::on(FileSystem::with_hook(disk.clone()));
-    let _runtime = site.drive();
+    let _runtime = site.drive(2);
     let on_workers = || disk.on_workers.load(Ordering::SeqCst);
     let on_the_thread = || disk.on_the_thread.load(Ordering::SeqCst);
     site.write_fast_until(|| on_workers() > 0);
@@ -171,12 +183,100 @@ fn a_worker_commits_while_the_disk_is_fast_and_not_while_it_is_slow() {
     site.write_fast_until(|| on_workers() > worker_before);
 }
 
+/// Blocks the first sync on a worker of the runtime until the test drops the sender.
+#[derive(Debug, Default)]
+struct HungDisk {
+    release: Mutex<Option<mpsc::Receiver<()>>>,
+}
+
+impl HungDisk {
+    fn hang(&self) -> mpsc::Sender<()> {
+        let (hang, release) = mpsc::channel();
+        *self.release.lock() = Some(release);
+        hang
+    }
+
+    fn has_hung(&self) -> bool {
+        self.release.lock().is_none()
+    }
+}
+
+impl FaultHook for HungDisk {
+    fn before(&self, operation: FileOperation, _path: &Path, _length: usize) -> Verdict {
+        if operation == FileOperation::SyncData && Handle::try_current().is_ok() {
+            let release = self.release.lock().take();
+            release.iter().for_each(|release| _ = release.recv());
+        }
+        Verdict::Proceed
+    }
+}
+
 #[test]
-fn the_thread_commits_for_a_driver_that_cannot_run() {
-    let site = Site::on(FileSystem::real());
+fn a_directory_commits_while_its_driver_is_queued_behind_a_hung_disk() {
+    let disk = Arc::new(HungDisk::default());
+    let hung = Site::in_one_of(2, FileSystem::with_hook(disk.clone()));
+    let healthy = hung.neighbour();
+    assert_ne!(hung.log.dir().path(), healthy.log.dir().path());
+    // With more workers, it would be chance whether both drivers are on the same.
+    let _runtime = hung.drive(1);
+    let hang = disk.hang();
+    until(|| {
+        hung.judge_fast();
+        hung.append();
+        until(|| disk.has_hung() || hung.log.unflushed_records() == 0);
+        disk.has_hung()
+    });
+
+    (0..20).for_each(|_| healthy.write_fast_until(|| true));
+    assert_eq!(healthy.log.flushed_offset(), 20 * 200);
+    assert_eq!(hung.log.unflushed_records(), 200);
+    drop(hang);
+    until(|| hung.log.unflushed_records() == 0);
+}
+
+/// Calls `meanwhile` while a driver's commit hangs, with another log of that directory and the
+/// number of reported stalls. That log must get flushed, although the driver never runs again.
+fn during_a_hung_commit(meanwhile: impl FnOnce(&Site, &dyn Fn() -> usize)) {
+    let disk = Arc::new(HungDisk::default());
+    let site = Site::on(FileSystem::with_hook(disk.clone()));
+    let other = site.neighbour();
+    // Nobody runs it, so the task of each report stays.
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     let driver = CommitDriver { due: Notify::new(), runtime: runtime.handle().clone() };
-    site.committer().set_driver(Some(Arc::new(driver)));
-    (0..20).for_each(|_| site.write());
-    assert_eq!(site.log.flushed_offset(), 20 * 200);
+    let committer = site.logs.flusher().committers().remove(0);
+    committer.set_driver(Some(Arc::new(driver)));
+    std::thread::scope(|scope| {
+        let _hang = disk.hang();
+        scope.spawn(|| {
+            let _in_runtime = runtime.enter();
+            until(|| {
+                site.judge_fast();
+                site.append();
+                committer.drive();
+                until(|| site.log.unflushed_records() == 0);
+                disk.has_hung()
+            });
+        });
+        until(|| disk.has_hung());
+        meanwhile(&other, &|| runtime.metrics().num_alive_tasks());
+    });
+    until(|| other.log.unflushed_records() == 0);
+}
+
+#[test]
+fn a_stall_is_reported_although_the_thread_is_called_before_it_looks() {
+    during_a_hung_commit(|other, reports| {
+        other.log.dir().client_delay().note_flush(Duration::from_secs(1));
+        other.append();
+        until(|| reports() > 0);
+    });
+}
+
+#[test]
+fn a_log_that_was_queued_during_a_stall_does_not_depend_on_the_driver() {
+    during_a_hung_commit(|other, reports| {
+        until(|| reports() == 1);
+        other.append();
+        until(|| reports() == 2);
+    });
 }
