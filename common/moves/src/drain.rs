@@ -53,19 +53,26 @@ pub fn begin(survey: &Survey, before: &MovePlans, new: NewDrain) -> Result<Begun
     if running.is_some() {
         return Ok(BegunDrain { plans, warning: None });
     }
-    let [mut without, mut with] = [before, &plans].map(|plans| {
+    let queue_of = |plans: &MovePlans, retries| {
         let mut queue = Queue::new(plans);
         let healing = plans.running().map(|plan| plan.goal).filter(|goal| goal.is_healing());
         let replaced = healing.filter_map(Goal::emptied_broker).collect();
-        // A new drain must fit without retries. That leaves them as a margin for later rounds.
-        place(survey, plans, &replaced, &BTreeSet::new(), &mut loads.clone(), &mut queue);
+        enqueue_retrying(survey, plans, &replaced, retries, &mut loads.clone(), &mut queue);
         queue
-    });
-    for other in drained.into_iter().map(Goal::Drain) {
-        if without.of(other).obstacles.check_brokers(&loads).is_ok() {
-            with.of(other).obstacles.check_brokers(&loads)?;
+    };
+    let spare_others = |retries| {
+        let [mut without, mut with] = [before, &plans].map(|plans| queue_of(plans, retries));
+        for other in drained.iter().copied().map(Goal::Drain) {
+            if without.of(other).obstacles.check_brokers(&loads).is_ok() {
+                with.of(other).obstacles.check_brokers(&loads)?;
+            }
         }
-    }
+        Ok::<_, String>(with)
+    };
+    // A new drain must fit without retries. That leaves them as a margin for later rounds.
+    let mut with = spare_others(0)?;
+    // A running one may already depend on them.
+    spare_others(PLACEMENT_RETRIES)?;
     plan.total = with.of(goal).work;
     let obstacles = &with.of(goal).obstacles;
     if obstacles.count_damaged() >= plan.total.partitions {
@@ -129,9 +136,7 @@ fn is_candidate(id: BrokerId, load: &BrokerLoad<'_>, drained: &BTreeSet<BrokerId
         && !drained.contains(&id)
 }
 
-/// Adds the rest of all drains and replacements. Moves do not start in the order in which they were
-/// placed, so a later round can choose differently and run out of room. The partitions that are
-/// left over then choose first, if that makes all fit.
+/// Adds the rest of all drains and replacements.
 pub(crate) fn enqueue<'a>(
     survey: &'a Survey,
     plans: &MovePlans,
@@ -139,11 +144,25 @@ pub(crate) fn enqueue<'a>(
     loads: &mut Loads<'a>,
     queue: &mut Queue<'a>,
 ) {
+    enqueue_retrying(survey, plans, replaced, PLACEMENT_RETRIES, loads, queue);
+}
+
+/// Moves do not start in the order in which they were placed, so a later round can choose
+/// differently and run out of room. The partitions that are left over then choose first, if that
+/// makes all fit. Others may then have to wait for a broker, but none that has fewer copies.
+fn enqueue_retrying<'a>(
+    survey: &'a Survey,
+    plans: &MovePlans,
+    replaced: &BTreeSet<BrokerId>,
+    retries: usize,
+    loads: &mut Loads<'a>,
+    queue: &mut Queue<'a>,
+) {
     let before = (loads.clone(), queue.clone());
     let mut first = BTreeSet::new();
     place(survey, plans, replaced, &first, loads, queue);
     let mut left_over = queue.lacking_room();
-    for _ in 0..PLACEMENT_RETRIES {
+    for _ in 0..retries {
         if left_over.is_subset(&first) {
             return;
         }
@@ -151,7 +170,10 @@ pub(crate) fn enqueue<'a>(
         let (mut new_loads, mut new_queue) = before.clone();
         place(survey, plans, replaced, &first, &mut new_loads, &mut new_queue);
         left_over = new_queue.lacking_room();
-        if left_over.is_empty() {
+        let favoured = survey.partitions.iter().filter(|partition| first.contains(&partition.key));
+        let copies = favoured.map(|partition| partition.complete.len()).max().unwrap_or(0);
+        let mut urgent = queue.ready.iter().filter(|ready| ready.partition.complete.len() < copies);
+        if left_over.is_empty() && urgent.all(|ready| new_queue.is_taken(ready.partition)) {
             new_queue.ready.sort_by_key(|ready| ready.partition.complete.len());
             (*loads, *queue) = (new_loads, new_queue);
         }

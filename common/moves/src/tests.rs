@@ -133,6 +133,43 @@ fn a_drain_is_refused_if_it_takes_the_room_of_another() {
     assert!(site.drain(2).unwrap_err().starts_with("there is no room for 20 replicas (20.0 GB)"));
 }
 
+/// Broker 1 is being drained. Since that began, the disks have filled: t-0 would now take the only
+/// room for t-1, on broker 3, although it also fits on broker 4.
+fn crowded_drain() -> Site {
+    let mut site = Site::new("aaaa", &[&[1], &[1, 4], &[2, 3], &[4]]);
+    site.broker(2).is_cordoned = true;
+    for (partition, gigabytes) in site.survey.partitions.iter_mut().zip([10, 5, 11]) {
+        partition.bytes = Some(gigabytes * GB);
+    }
+    site.drain(1).unwrap();
+    (3..=4).for_each(|id| site.broker(id).disks[0].free_bytes = 33 * GB);
+    site
+}
+
+#[test]
+fn a_drain_that_fits_only_in_another_order_keeps_its_room_from_a_new_one() {
+    let mut site = crowded_drain();
+    assert!(site.drain(2).unwrap_err().starts_with("there is no room for "));
+    assert_eq!(site.next_replicas(), [ids(&[4]), ids(&[3, 4])]);
+
+    let mut site = crowded_drain();
+    site.survey.partitions[2].bytes = Some(GB);
+    assert_eq!(site.drain(2), Ok(None));
+}
+
+#[test]
+fn a_partition_waits_in_favour_of_one_without_room_unless_it_has_fewer_copies() {
+    let mut site = crowded_drain();
+    site.broker(4).availability = Availability::Silent;
+    assert_eq!(site.next_replicas(), [ids(&[3])]);
+
+    let mut site = crowded_drain();
+    site.broker(4).availability = Availability::Silent;
+    (site.survey.partitions[0].replicas, site.survey.partitions[0].complete) =
+        (ids(&[1, 2]), ids(&[1, 2]));
+    assert_eq!(site.next_replicas(), [ids(&[3, 4])]);
+}
+
 #[test]
 fn a_log_that_a_broker_still_has_needs_no_room_again() {
     let mut site = Site::new("aa", &[&[1]]);
