@@ -24,10 +24,15 @@ for program in ottla ottla-broker ottla-coordinator; do
 done
 
 cp "$binaries"/{replication-load,check-history} "$work/bin"
-faults=$top/tests/faults
-"$faults/crashes.py" kill --ottla "$work/bin/ottla" --seed "$seed" --rounds 20
-"$faults/crashes.py" power --ottla "$work/bin/ottla" --seed "$seed" --rounds 10
-"$faults/brokers.py" --binaries "$work/bin" --seed "$seed" --rounds 1 --outage 12 --busy --cells leader zombie power-all \
-    slow-disk disk-full transactions-leader
-"$faults/bad_week.py" --binaries "$work/bin" --seed "$seed" --sample 4 --resume-within 60
-"$faults/replica_files.py" --binaries "$work/bin" --seed "$seed" --rounds 40 --patience 60
+status=0
+run_suite() { # SCRIPT ARGUMENT...      One that is skipped does not keep the others from running.
+    "$top/tests/faults/$1" "${@:2}" --seed "$seed" || { status=$? && [ "$status" = 77 ]; } || exit "$status"
+}
+run_suite crashes.py kill --ottla "$work/bin/ottla" --rounds 20
+run_suite crashes.py power --ottla "$work/bin/ottla" --rounds 10
+run_suite group_crashes.py --ottla "$work/bin/ottla" --rounds 5
+run_suite brokers.py --binaries "$work/bin" --rounds 1 --outage 12 --busy --cells leader zombie power-all slow-disk \
+    disk-full transactions-leader
+run_suite bad_week.py --binaries "$work/bin" --sample 4 --resume-within 60
+run_suite replica_files.py --binaries "$work/bin" --rounds 40 --patience 60
+exit "$status"

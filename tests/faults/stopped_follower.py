@@ -3,7 +3,8 @@
 
 Brokers 1 and 2 lead 1,000 busy partitions. Broker 3 is suspended and stays in the ISR, so nothing is committed.
 As root, with control groups, broker 1 has a memory limit of 256 MiB, which its budget must follow. When broker 3
-continues, the leaders must release the memory, and all replicas must have the same bytes.
+continues, the leaders must release the memory, and all replicas must have the same bytes. Housekeeping also releases it
+once a minute, so only the storage crate's tests show that a commit does.
 """
 
 import argparse
