@@ -149,7 +149,8 @@ pub(crate) fn enqueue<'a>(
 
 /// Moves do not start in the order in which they were placed, so a later round can choose
 /// differently and run out of room. The partitions that are left over then choose first, if that
-/// makes all fit. Others may then have to wait for a broker, but none that has fewer copies.
+/// makes all fit. Others may then have to wait for a broker, unless they lack a copy and have
+/// fewer than those.
 fn enqueue_retrying<'a>(
     survey: &'a Survey,
     plans: &MovePlans,
@@ -172,8 +173,9 @@ fn enqueue_retrying<'a>(
         left_over = new_queue.lacking_room();
         let favoured = survey.partitions.iter().filter(|partition| first.contains(&partition.key));
         let copies = favoured.map(|partition| partition.complete.len()).max().unwrap_or(0);
-        let mut urgent = queue.ready.iter().filter(|ready| ready.partition.complete.len() < copies);
-        if left_over.is_empty() && urgent.all(|ready| new_queue.is_taken(ready.partition)) {
+        let mut urgent = (queue.ready.iter().map(|ready| ready.partition))
+            .filter(|partition| partition.complete.len() < copies.min(partition.replicas.len()));
+        if left_over.is_empty() && urgent.all(|partition| new_queue.is_taken(partition)) {
             new_queue.ready.sort_by_key(|ready| ready.partition.complete.len());
             (*loads, *queue) = (new_loads, new_queue);
         }

@@ -158,16 +158,15 @@ fn a_drain_that_fits_only_in_another_order_keeps_its_room_from_a_new_one() {
 }
 
 #[test]
-fn a_partition_waits_in_favour_of_one_without_room_unless_it_has_fewer_copies() {
+fn a_partition_waits_in_favour_of_one_without_room_unless_it_lacks_a_copy() {
     let mut site = crowded_drain();
     site.broker(4).availability = Availability::Silent;
-    assert_eq!(site.next_replicas(), [ids(&[3])]);
+    assert_eq!(site.next_replicas(), [ids(&[3, 4])]);
 
     let mut site = crowded_drain();
     site.broker(4).availability = Availability::Silent;
-    (site.survey.partitions[0].replicas, site.survey.partitions[0].complete) =
-        (ids(&[1, 2]), ids(&[1, 2]));
-    assert_eq!(site.next_replicas(), [ids(&[3, 4])]);
+    site.survey.partitions[0].replicas = ids(&[1, 2]);
+    assert_eq!(site.next_replicas(), [ids(&[3, 2])]);
 }
 
 #[test]

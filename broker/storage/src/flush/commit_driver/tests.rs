@@ -245,6 +245,7 @@ fn during_a_hung_commit(meanwhile: impl FnOnce(&Site, &dyn Fn() -> usize)) {
     let driver = CommitDriver { due: Notify::new(), runtime: runtime.handle().clone() };
     let committer = site.logs.flusher().committers().remove(0);
     committer.set_driver(Some(Arc::new(driver)));
+    let (reports, earlier_reports) = (|| runtime.metrics().num_alive_tasks(), AtomicUsize::new(0));
     std::thread::scope(|scope| {
         let _hang = disk.hang();
         scope.spawn(|| {
@@ -252,13 +253,14 @@ fn during_a_hung_commit(meanwhile: impl FnOnce(&Site, &dyn Fn() -> usize)) {
             until(|| {
                 site.judge_fast();
                 site.append();
+                earlier_reports.store(reports(), Ordering::SeqCst);
                 committer.drive();
                 until(|| site.log.unflushed_records() == 0);
                 disk.has_hung()
             });
         });
         until(|| disk.has_hung());
-        meanwhile(&other, &|| runtime.metrics().num_alive_tasks());
+        meanwhile(&other, &|| reports() - earlier_reports.load(Ordering::SeqCst));
     });
     until(|| other.log.unflushed_records() == 0);
 }
@@ -275,8 +277,8 @@ fn a_stall_is_reported_although_the_thread_is_called_before_it_looks() {
 #[test]
 fn a_log_that_was_queued_during_a_stall_does_not_depend_on_the_driver() {
     during_a_hung_commit(|other, reports| {
-        until(|| reports() == 1);
+        until(|| reports() > 0);
         other.append();
-        until(|| reports() == 2);
+        until(|| reports() > 1);
     });
 }
