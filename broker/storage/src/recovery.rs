@@ -178,7 +178,7 @@ struct Recovery<'a> {
     repairable: RefCell<Vec<OffsetRange>>,
     /// The inventory confirms the stored epochs up to here.
     epochs_checked_until: Cell<i64>,
-    /// Where a gap before the last batch begins, in a log that shows no other sign of compaction.
+    /// Where a gap before the last batch begins, unless other signs of compaction explain it.
     /// The batch's offset may be damaged, so it is fetched again if another replica has it.
     last_gap: Cell<Option<i64>>,
     is_compacted: Cell<bool>,

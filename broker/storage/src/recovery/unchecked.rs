@@ -187,6 +187,9 @@ impl Recovery<'_> {
         self.reset_aborted(segment)?;
         let mut scan = BatchScan::new(segment.file(), 0, length, SEQUENTIAL_PIECE_BYTES);
         let next_base = later.first().map(|next| next.base_offset());
+        // Compaction never reaches the newest segment. That has gaps only as a copy of compacted
+        // ones, which its own batches must show.
+        let mut allows_gaps = self.is_compacted.get() && next_base.is_some();
         loop {
             match self.next_checked(&mut scan, segment, next_base) {
                 Ok(None) => return Ok(None),
@@ -196,7 +199,7 @@ impl Recovery<'_> {
                 }
                 Ok(Some(batch)) => {
                     self.note_epoch(epochs, segment, &batch, later);
-                    self.add(segment, &batch, producers)?;
+                    self.add(segment, &batch, &mut allows_gaps, producers)?;
                 }
             }
         }
@@ -267,6 +270,7 @@ impl Recovery<'_> {
         &self,
         segment: &Segment,
         batch: &ScannedBatch,
+        allows_gaps: &mut bool,
         producers: &mut ProducerState,
     ) -> Result<(), StorageError> {
         let (header, end_offset) = (&batch.header, segment.end_offset());
@@ -278,10 +282,12 @@ impl Recovery<'_> {
         }
         let has_gap =
             header.base_offset > end_offset && !self.is_deleted_before(header.base_offset);
-        let is_compacted = self.is_compacted.get()
-            || header.records_count <= header.last_offset_delta && !is_placeholder(header);
-        self.is_compacted.set(is_compacted || has_gap);
-        let is_unconfirmed = has_gap && !is_compacted && header.next_offset() > self.whole_until();
+        let is_thinned =
+            header.records_count <= header.last_offset_delta && !is_placeholder(header);
+        let is_explained = *allows_gaps || is_thinned;
+        *allows_gaps = is_explained || has_gap;
+        self.is_compacted.update(|is_compacted| is_compacted || *allows_gaps);
+        let is_unconfirmed = has_gap && !is_explained && header.next_offset() > self.whole_until();
         self.last_gap.set(is_unconfirmed.then_some(end_offset));
         let aborted = producers.append_scanned(segment, batch)?;
         let interval = self.config.index_interval_bytes;

@@ -448,6 +448,19 @@ fn a_raised_offset_moves_neither_a_truncation_nor_the_end_after_a_crash() {
 }
 
 #[test]
+fn compaction_explains_no_gap_in_the_newest_segment() {
+    let own = Replica::with(compacted(), write_keys);
+    clean(&own.log, NOW_MS);
+    let first = put(&own.log, BatchOptions::default(), &[("d", Some("1"))]);
+    let position = own.log.segments().active().extent().positions.end as usize;
+    let last = put(&own.log, BatchOptions::default(), &[("d", Some("2"))]);
+    let own = own.restarted();
+    assert_eq!(missing(&own.log), []);
+    own.flip(&format!("{first:020}.log"), position + 7, 0x80);
+    assert_eq!(missing(&own.restarted().log), [(last, last)]);
+}
+
+#[test]
 fn a_crash_casts_no_doubt_on_a_copy_of_a_compacted_log() {
     let leader = Replica::with(compacted(), write_keys);
     clean(&leader.log, NOW_MS);
