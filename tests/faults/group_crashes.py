@@ -120,7 +120,9 @@ class Member(threading.Thread):
         super().__init__(daemon=True)
         self.server, self.protocol = server, protocol
         self.ledger, self.label, self.ends = ledger, name, False
-        own = {"group.protocol": protocol}
+        # librdkafka 2.16 can repeat a commit without end if its FindCoordinator waits behind a fetch for longer than
+        # retry.backoff.ms: each answer closes the connection on which the retry is queued.
+        own = {"group.protocol": protocol, "fetch.wait.max.ms": 10}
         if protocol == "classic":
             own |= {"session.timeout.ms": 45000, "heartbeat.interval.ms": 100,
                     "partition.assignment.strategy": "cooperative-sticky"}
