@@ -8,8 +8,10 @@ use std::time::Duration;
 use ottla_broker::replication::partition::Partition;
 use ottla_bucket::bucket::Bucket;
 use ottla_bucket::names::PartitionKey;
+use ottla_bucket::owners;
 use ottla_bucket::reader::load_manifest;
 use ottla_bucket::restore::find_cluster;
+use ottla_bucket::store::ObjectStore;
 use ottla_bucket::store::folder::FolderStore;
 use ottla_client::admin::{Admin, ConfigChange, ConfigResource, NewTopic};
 use ottla_client::cluster::{Cluster, ClusterOptions, Isolation};
@@ -90,7 +92,10 @@ impl Rig {
     }
 
     pub(super) async fn bucket(&self) -> Arc<Bucket> {
-        find_cluster(Arc::new(FolderStore::new(self.path())), None).await.unwrap()
+        let store: Arc<dyn ObjectStore> = Arc::new(FolderStore::new(self.path()));
+        // A new cluster claims its bucket in the background.
+        until!(!owners::clusters(&store).await.unwrap().is_empty());
+        find_cluster(store, None).await.unwrap()
     }
 
     pub(super) async fn reconnect(&mut self) {
