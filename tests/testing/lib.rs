@@ -1,4 +1,4 @@
-//! What the tests of all crates share: seeds, short and full forms, temporary folders, ports, waiting.
+//! What the tests of all crates share: seeds, short and full forms, folders, ports and waiting.
 
 mod cargo;
 mod folders;
