@@ -51,6 +51,7 @@ use tokio::sync::watch;
 use tracing::{error, info, warn};
 
 use crate::error::Error;
+use crate::handlers::interception::Interceptor;
 use crate::handlers::shared::context::Parts;
 use crate::monitoring::{self, BrokerPages, CoordinatorSurvey};
 use crate::replication::background::directories::DirectoryRecord;
@@ -110,29 +111,33 @@ impl Broker {
         config: BrokerConfig,
         shutdown: Shutdown,
     ) -> LocalBoxFuture<'static, Result<RunningBroker, Error>> {
-        Self::start_on(config, FileSystem::real(), shutdown)
+        Self::start_on(config, FileSystem::real(), None, shutdown)
     }
 
-    /// Like [`Broker::start`], for tests that make the broker's disks slow or full.
+    /// Like [`Broker::start`], for tests that make the broker's disks slow or full, or that inject
+    /// faults into requests.
     #[inline(never)]
     pub fn start_on(
         config: BrokerConfig,
         disks: FileSystem,
+        interceptor: Option<Arc<dyn Interceptor>>,
         shutdown: Shutdown,
     ) -> LocalBoxFuture<'static, Result<RunningBroker, Error>> {
-        Box::pin(Self::try_start(config, disks, shutdown))
+        Box::pin(Self::try_start(config, disks, interceptor, shutdown))
     }
 
     async fn try_start(
         config: BrokerConfig,
         disks: FileSystem,
+        interceptor: Option<Arc<dyn Interceptor>>,
         shutdown: Shutdown,
     ) -> Result<RunningBroker, Error> {
         for warning in &config.warnings {
             warn!("{warning}");
         }
         let background = shutdown.child();
-        let starting = Self::start_with(Arc::new(config), disks, &shutdown, background.clone());
+        let starting =
+            Self::start_with(Arc::new(config), disks, interceptor, &shutdown, background.clone());
         let started = tokio::select! {
             started = starting => started,
             panicked = shutdown.panics().raised() => Err(panicked.into()),
@@ -147,6 +152,7 @@ impl Broker {
     async fn start_with(
         config: Arc<BrokerConfig>,
         disks: FileSystem,
+        interceptor: Option<Arc<dyn Interceptor>>,
         shutdown: &Shutdown,
         background: Shutdown,
     ) -> Result<RunningBroker, Error> {
@@ -243,7 +249,7 @@ impl Broker {
         // Serve.
         let serving = shutdown.child();
         let registry_url = registry.map(|port| port.serve(parts::for_registry(&parts), &serving));
-        listeners::serve_all(listeners, limits, &config, &parts, &serving);
+        listeners::serve_all(listeners, limits, &config, &parts, interceptor, &serving);
         info!(broker_id = %config.broker_id, ?addresses, registry_url, "broker started");
         let broker_id = config.broker_id;
         Ok(RunningBroker {
@@ -302,6 +308,26 @@ impl RunningBroker {
                 biased;
                 _ = self.panics().raised() => self.abort().await,
                 () = self.stop_parts() => {}
+            }
+        })
+    }
+
+    /// Ends the broker as a crash would, for a process that continues: no leader is handed over and
+    /// no log is closed, but the log directories are unlocked. The session ends at once.
+    // Boxed for the same reason as `Broker::start`.
+    #[inline(never)]
+    pub fn kill(self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            self.background.stop();
+            self.serving.finish(STOP_TIMEOUT).await;
+            self.client.close().await;
+            self.background.finish(STOP_TIMEOUT).await;
+            let abandon = move || {
+                self.parts.replicas.stop_moves();
+                self.parts.replicas.logs().abandon();
+            };
+            if tasks::spawn_blocking(abandon).await.is_err() {
+                warn!("unlocking the log directories failed");
             }
         })
     }

@@ -13,6 +13,7 @@
 
 #![deny(clippy::indexing_slicing, clippy::cast_possible_truncation, clippy::cast_sign_loss)]
 
+pub mod interception;
 pub mod shared;
 
 mod add_offsets_to_txn;
@@ -111,6 +112,7 @@ use crate::network::request_queue::RequestQueue;
 use crate::network::{Close, ConnectionInfo, Dispatch, Reply};
 use crate::security::mechanism::LoginFailure;
 use crate::security::sessions::{CERTIFICATE, LoginAttempt, SharedSession};
+use interception::{ClientRequest, Forced, Interceptor};
 use shared::charging::{QuotaUsage, working};
 use shared::context::{Context, Parts};
 use shared::noting::note_request;
@@ -350,12 +352,13 @@ pub(crate) struct Handlers {
     parts: Arc<Parts>,
     /// Limits how many `Served::Later` futures of clients run at once.
     queue: RequestQueue,
+    interceptor: Option<Arc<dyn Interceptor>>,
 }
 
 impl Handlers {
-    pub(crate) fn new(parts: Arc<Parts>) -> Self {
+    pub(crate) fn new(parts: Arc<Parts>, interceptor: Option<Arc<dyn Interceptor>>) -> Self {
         let queue = RequestQueue::new(parts.config.network.queued_max_requests);
-        Self { parts, queue }
+        Self { parts, queue, interceptor }
     }
 
     fn context(
@@ -371,32 +374,75 @@ impl Handlers {
             header,
             image,
             charge: charge.cloned(),
+            forced: None,
         }
     }
 
-    /// Calls the request's handler. `charge` tracks the request's usage of client quotas.
-    fn serve(
+    /// Serves a request of a client that has logged in, and accounts for it.
+    async fn run(
         &self,
         connection: &Arc<ConnectionInfo>,
         header: RequestHeader,
         image: Arc<MetadataImage>,
-        charge: Option<&Arc<QuotaUsage>>,
+        forced: Option<Arc<Forced>>,
         body: Reader,
-    ) -> Served {
-        // An unknown version of ApiVersions gets a response, so that the client can retry with a
-        // lower one (KIP-511). Any other unsupported request closes the connection.
-        if header.unsupported_api_versions {
-            return Served::Now(api_versions::refuse_version(&header));
+    ) -> Result<Reply, Close> {
+        let (key, began) = (header.api_key, Instant::now());
+        note_request(&self.parts, connection, &header, &image);
+        let Parts { quotas, metrics, .. } = &*self.parts;
+        let charge = QuotaUsage::of(quotas, metrics, connection, header.client_id.as_deref());
+        if let Some(charge) = charge.as_ref().filter(|_| key == ApiKey::Produce) {
+            charge.produced(body.remaining() as u64);
         }
-        let (key, version) = (header.api_key, header.api_version);
-        let Some(api) = find(key, version) else {
-            return Served::Now(Err(Close::UnsupportedVersion { key: key.code(), version }));
+        let context =
+            Context { forced, ..self.context(connection, header, image, charge.as_ref()) };
+        let reply = match serve(context, charge.as_deref(), body) {
+            Served::Now(result) => result,
+            // Brokers wait for each other. Behind clients in the queue, a broker could end up
+            // waiting for itself.
+            Served::Later(future) if connection.peer_broker.get().is_some() => {
+                working(future, charge.as_deref()).await
+            }
+            Served::Later(future) => self.queue.run(working(future, charge.as_deref())).await,
+        }?;
+        let metrics = Arc::clone(&self.parts.metrics);
+        let observe = move || {
+            let micros = u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX);
+            if let Some(took) = metrics.requests(key) {
+                took.observe_micros(micros);
+            }
         };
-        let context = self.context(connection, header, image, charge);
-        match charge {
-            Some(charge) => charge.work(|| (api.serve)(context, body)),
-            None => (api.serve)(context, body),
-        }
+        let finish = |charge: Option<&QuotaUsage>| charge.into_iter().for_each(QuotaUsage::finish);
+        let is_parked = matches!(reply, Reply::Parked(_));
+        let (Reply::Later(waiting) | Reply::Parked(waiting)) = reply else {
+            finish(charge.as_deref());
+            observe();
+            return Ok(reply);
+        };
+        let waiting = Box::pin(async move {
+            let frame = working(waiting, charge.as_deref()).await;
+            finish(charge.as_deref());
+            observe();
+            frame
+        });
+        Ok(if is_parked { Reply::Parked(waiting) } else { Reply::Later(waiting) })
+    }
+}
+
+/// Calls the request's handler. `charge` tracks the request's usage of client quotas.
+fn serve(context: Context, charge: Option<&QuotaUsage>, body: Reader) -> Served {
+    // An unknown version of ApiVersions gets a response, so that the client can retry with a lower
+    // one (KIP-511). Any other unsupported request closes the connection.
+    if context.header.unsupported_api_versions {
+        return Served::Now(api_versions::refuse_version(&context.header));
+    }
+    let (key, version) = (context.header.api_key, context.version());
+    let Some(api) = find(key, version) else {
+        return Served::Now(Err(Close::UnsupportedVersion { key: key.code(), version }));
+    };
+    match charge {
+        Some(charge) => charge.work(|| (api.serve)(context, body)),
+        None => (api.serve)(context, body),
     }
 }
 
@@ -445,43 +491,13 @@ impl Dispatch for Handlers {
             // Boxed, so that the future of every connection does not grow by it.
             return Box::pin(login::serve(context, session, body)).await;
         }
-        let began = Instant::now();
-        note_request(&self.parts, connection, &header, &image);
-        let Parts { quotas, metrics, .. } = &*self.parts;
-        let charge = QuotaUsage::of(quotas, metrics, connection, header.client_id.as_deref());
-        if let Some(charge) = charge.as_ref().filter(|_| key == ApiKey::Produce) {
-            charge.produced(body.remaining() as u64);
+        if let Some(interceptor) = &self.interceptor
+            && connection.peer_broker.get().is_none()
+        {
+            let request = ClientRequest { header, body, handlers: self, connection };
+            return interceptor.intercept(request).await;
         }
-        let reply = match self.serve(connection, header, image, charge.as_ref(), body) {
-            Served::Now(result) => result,
-            // Brokers wait for each other. Behind clients in the queue, a broker could end up
-            // waiting for itself.
-            Served::Later(future) if connection.peer_broker.get().is_some() => {
-                working(future, charge.as_deref()).await
-            }
-            Served::Later(future) => self.queue.run(working(future, charge.as_deref())).await,
-        }?;
-        let metrics = Arc::clone(&self.parts.metrics);
-        let observe = move || {
-            let micros = u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX);
-            if let Some(took) = metrics.requests(key) {
-                took.observe_micros(micros);
-            }
-        };
-        let finish = |charge: Option<&QuotaUsage>| charge.into_iter().for_each(QuotaUsage::finish);
-        let is_parked = matches!(reply, Reply::Parked(_));
-        let (Reply::Later(waiting) | Reply::Parked(waiting)) = reply else {
-            finish(charge.as_deref());
-            observe();
-            return Ok(reply);
-        };
-        let waiting = Box::pin(async move {
-            let frame = working(waiting, charge.as_deref()).await;
-            finish(charge.as_deref());
-            observe();
-            frame
-        });
-        Ok(if is_parked { Reply::Parked(waiting) } else { Reply::Later(waiting) })
+        self.run(connection, header, image, None, body).await
     }
 }
 

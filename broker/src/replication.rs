@@ -14,7 +14,7 @@
 pub mod background;
 pub(crate) mod catch_up;
 pub(crate) mod fetch_fields;
-pub(crate) mod fetch_sessions;
+pub mod fetch_sessions;
 pub(crate) mod follower;
 pub(crate) mod follower_session;
 pub(crate) mod isr_queues;

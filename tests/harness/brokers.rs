@@ -96,7 +96,7 @@ impl Brokers {
         ];
         let own = self.properties.iter().map(|(key, value)| (key.as_str(), value.as_str()));
         let config = BrokerConfig::from_properties(needed.into_iter().chain(own))?;
-        let broker = Broker::start_on(config, disks, Shutdown::new()).await?;
+        let broker = Broker::start_on(config, disks, None, Shutdown::new()).await?;
         self.running.insert(id, broker);
         Ok(())
     }

@@ -19,6 +19,7 @@ use tokio::net::TcpListener;
 use super::live::ListenerLimits;
 use crate::error::Error;
 use crate::handlers::Handlers;
+use crate::handlers::interception::Interceptor;
 use crate::handlers::shared::context::Parts;
 use crate::network::connection::ConnectionRules;
 use crate::network::handovers::{Handovers, SecretSource};
@@ -115,9 +116,10 @@ pub(crate) fn serve_all(
     limits: ListenerLimits,
     config: &BrokerConfig,
     parts: &Arc<Parts>,
+    interceptor: Option<Arc<dyn Interceptor>>,
     serving: &Shutdown,
 ) {
-    let handlers = Arc::new(Handlers::new(parts.clone()));
+    let handlers = Arc::new(Handlers::new(parts.clone(), interceptor));
     let has_several = listeners.len() > 1;
     for bound in listeners {
         let is_apart = has_several && bound.name == config.inter_broker_listener;

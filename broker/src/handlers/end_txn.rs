@@ -35,6 +35,9 @@ pub(crate) fn handle(context: Context, request: EndTxnRequest) -> Result<Reply, 
         let error = ErrorCode::TransactionalIdAuthorizationFailed;
         return context.reply(respond(Err(error), version));
     }
+    if let Err(error) = context.check_forced() {
+        return context.reply(respond(Err(error), version));
+    }
     let end = EndOfTransaction {
         is_committed: request.committed,
         bumps_epoch: version >= BUMPS_EPOCH_FROM,

@@ -35,6 +35,9 @@ use crate::transactions::InitTransactions;
 const FENCED_FROM: i16 = 4;
 
 pub(crate) fn handle(context: Context, request: InitProducerIdRequest) -> Served {
+    if let Err(error) = context.check_forced() {
+        return Served::Now(context.reply(respond(Err(error), context.version())));
+    }
     if request.transactional_id.is_some() {
         return Served::Now(init_transactions(&context, request));
     }

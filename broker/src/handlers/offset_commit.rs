@@ -32,6 +32,9 @@ pub(crate) fn handle(context: Context, request: OffsetCommitRequest) -> Result<R
         let refused = respond(&request, std::iter::repeat(ErrorCode::GroupAuthorizationFailed));
         return context.reply(refused);
     }
+    if let Err(error) = context.check_forced() {
+        return context.reply(respond(&request, std::iter::repeat(error)));
+    }
     let checked = check(&context, &request);
     let offsets: Vec<OffsetToCommit<'_>> = checked.iter().filter_map(|c| c.ok()).collect();
     let commit = Commit {
@@ -48,8 +51,10 @@ pub(crate) fn handle(context: Context, request: OffsetCommitRequest) -> Result<R
         return context.reply(respond(&request, checks.into_iter().flatten()));
     }
     let pending = context.write_group(&request.group_id, |shard, turn| shard.commit(&commit, turn));
+    let forced = context.forced_after_applying();
     reply_when(&context, pending, move |result| {
-        respond(&request, offset_results(&checks, result.and_then(|committed| committed)))
+        let committed = result.flatten().and_then(|codes| forced.map_or(Ok(codes), Err));
+        respond(&request, offset_results(&checks, committed))
     })
 }
 

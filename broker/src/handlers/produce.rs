@@ -55,6 +55,7 @@ use self::refusals::{REUSED, Sequenced};
 use super::Served;
 use super::shared::authorization::Operation;
 use super::shared::context::Context;
+use super::shared::forced::ForcedOutcome;
 use super::shared::topics::{AskedTopic, node_endpoints};
 use crate::mirror::forwarding::Answers;
 use crate::network::{Close, Reply};
@@ -188,6 +189,7 @@ fn writable_topic<'a>(
     if found.is_internal() {
         return Err(ErrorCode::InvalidTopicException);
     }
+    context.check_forced_for(&found.name)?;
     Ok(found)
 }
 
@@ -260,6 +262,10 @@ fn act(
                 entry.base_offset = appended.base_offset;
                 entry.log_append_time_ms = appended.log_append_time_ms;
                 entry.log_start_offset = appended.log_start_offset;
+                let forced = context.forced_for(&partition.topic_partition().topic);
+                if let Some(ForcedOutcome::FailAfterApplying(error)) = forced {
+                    entry.error_code = error.code();
+                }
                 if appended.awaits_commit {
                     let Appended { last_offset, leader_epoch, .. } = appended;
                     let end_offset = last_offset + 1;
@@ -338,14 +344,30 @@ fn append(
     partition: &Partition,
     request: AppendRequest,
 ) -> Result<Appended, AppendRefused> {
+    let name = partition.topic_partition();
+    if context.forced_for(&name.topic) == Some(ForcedOutcome::Discard) && partition.is_leader() {
+        return Ok(discarded(partition));
+    }
     let size = request.records.len() as u64;
     let appended = partition.append(request)?;
     let count = u64::try_from(appended.last_offset - appended.base_offset + 1).unwrap_or(0);
     let traffic = Traffic { produced_bytes: size, produced_records: count, consumed_bytes: 0 };
-    let name = partition.topic_partition();
     context.parts.metrics.count_traffic(&name.topic, context.header.client_id.as_deref(), traffic);
     context.note_write(partition.topic_id(), name.partition, appended.base_offset, size);
     Ok(appended)
+}
+
+/// The acknowledgement of a batch that is not stored. The next batch gets the same offset.
+fn discarded(partition: &Partition) -> Appended {
+    let base_offset = partition.log().log_end_offset();
+    Appended {
+        base_offset,
+        last_offset: base_offset,
+        log_append_time_ms: -1,
+        log_start_offset: partition.log().log_start_offset(),
+        leader_epoch: partition.leader_epoch(),
+        awaits_commit: false,
+    }
 }
 
 /// Notes a refusal for `ottla why`, and returns its entry in the response.

@@ -8,6 +8,7 @@ pub mod context;
 pub(crate) mod dedup;
 pub(crate) mod delegation_tokens;
 pub(crate) mod faults;
+pub(crate) mod forced;
 pub(crate) mod groups;
 pub(crate) mod leader_offsets;
 pub(crate) mod noting;

@@ -55,6 +55,9 @@ pub(crate) fn handle(context: Context, request: TxnOffsetCommitRequest) -> Serve
         let error = ErrorCode::GroupAuthorizationFailed;
         return Served::Now(refuse_all(&context, &request, error));
     }
+    if let Err(error) = context.check_forced() {
+        return Served::Now(refuse_all(&context, &request, error));
+    }
     if check(&context, &request).iter().all(Result::is_err) {
         // Nothing to write, so the transaction need not know of the group.
         return Served::Now(reply_without_writing(&context, &request, ErrorCode::None));
@@ -170,9 +173,10 @@ fn commit(
         shard.commit_in_transaction(&commit, producer, turn)
     });
     let checks: Vec<Option<ErrorCode>> = checked.iter().map(|checked| checked.err()).collect();
-    let version = context.version();
+    let (version, forced) = (context.version(), context.forced_after_applying());
     reply_when(context, pending, move |result| {
-        respond(&request, version, offset_results(&checks, result.and_then(|committed| committed)))
+        let committed = result.flatten().and_then(|codes| forced.map_or(Ok(codes), Err));
+        respond(&request, version, offset_results(&checks, committed))
     })
 }
 

@@ -78,13 +78,16 @@ pub enum Close {
     /// Closing is the answer, as for a failed Produce with `acks=0`.
     #[error("{0}")]
     Refused(String),
+    /// An interceptor's fault, with its origin.
+    #[error("closed by {0}")]
+    Injected(String),
 }
 
 impl Close {
     /// Whether the reason is routine and deserves only a debug message.
     pub(crate) fn is_ordinary(&self) -> bool {
         match self {
-            Self::ByClient | Self::Stopping | Self::Socket(_) => true,
+            Self::ByClient | Self::Stopping | Self::Socket(_) | Self::Injected(_) => true,
             Self::Tls(_) => false,
             Self::TimedOut(_) | Self::OtherProtocol(_) | Self::FrameSize { .. } => false,
             Self::UnknownApi { .. } | Self::UnsupportedVersion { .. } | Self::Malformed(_) => false,

@@ -173,6 +173,7 @@ impl ConsumerFetch {
         if !self.context.is_authorized(Operation::Read, Resource::Topic(name)) {
             return Err(ErrorCode::TopicAuthorizationFailed);
         }
+        self.context.check_forced_for(name)?;
         let partition = self.context.parts.replicas.partition(name, wanted.key.1)?;
         if id.is_some_and(|id| id != partition.topic_id()) {
             return Err(ErrorCode::InconsistentTopicId);

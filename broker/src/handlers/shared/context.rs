@@ -23,6 +23,7 @@ use ottla_protocol::response::{ApiResponse, encode_with_errors};
 use tokio::task::JoinHandle;
 
 use super::charging::QuotaUsage;
+use super::forced::Forced;
 use super::streams_topics::StreamsTopics;
 use crate::admin::{AdminError, ClusterAdmin};
 use crate::controller::internal_topics::InternalTopic;
@@ -231,6 +232,8 @@ pub struct Context {
     pub image: Arc<MetadataImage>,
     /// The request's use of the client's quotas, if any apply.
     pub charge: Option<Arc<QuotaUsage>>,
+    /// Only an interceptor sets it.
+    pub(in crate::handlers) forced: Option<Arc<Forced>>,
 }
 
 impl Context {

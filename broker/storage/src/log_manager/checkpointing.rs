@@ -101,12 +101,22 @@ impl LogManager {
 
     /// Flushes and closes all logs, marks the directories as cleanly closed and unlocks them.
     pub fn close(&self, broker_epoch: i64) {
+        self.release(|| self.close_logs(broker_epoch));
+    }
+
+    /// Stops the threads and unlocks the directories, but closes no log: the next start recovers
+    /// them as after a crash.
+    pub fn abandon(&self) {
+        self.release(|| ());
+    }
+
+    fn release(&self, before_unlocking: impl FnOnce()) {
         let _changing = self.changing.lock();
         if let Some(cleaner) = self.cleaner.lock().take() {
             cleaner.stop();
         }
         self.flusher.stop();
-        self.close_logs(broker_epoch);
+        before_unlocking();
         for dir in &self.dirs {
             dir.unlock();
         }

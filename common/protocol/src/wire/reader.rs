@@ -16,7 +16,7 @@ use super::{
 };
 
 /// A position in a frame. Decoded strings, bytes and records share the frame's memory.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Reader {
     frame: Bytes,
     position: usize,

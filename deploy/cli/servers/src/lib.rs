@@ -74,6 +74,7 @@ pub struct SecurityProperties {
 }
 
 /// Where the running servers listen.
+#[derive(Default)]
 pub struct DevAddresses {
     /// All members, separated by commas.
     pub coordinator: String,
@@ -175,7 +176,11 @@ async fn start_broker(
 }
 
 /// The message for a server that does not start. Names `port_flag` if the server's port is taken.
-fn startup_error(server: &str, port_flag: &str, error: impl Into<anyhow::Error>) -> anyhow::Error {
+pub fn startup_error(
+    server: &str,
+    port_flag: &str,
+    error: impl Into<anyhow::Error>,
+) -> anyhow::Error {
     let error = error.into();
     let causes = error.chain().filter_map(|cause| cause.downcast_ref::<std::io::Error>());
     // `chain` skips this I/O error, because `ServerError::Io` is transparent.
@@ -243,7 +248,7 @@ fn peer_addresses(dir: &Path, count: u16) -> anyhow::Result<Vec<String>> {
     Ok(addresses)
 }
 
-async fn start_coordinators(
+pub async fn start_coordinators(
     options: &DevOptions,
     coordinator_shutdown: &Shutdown,
 ) -> anyhow::Result<Vec<RunningServer>> {
@@ -301,7 +306,7 @@ fn coordinator_config(
 
 /// The port of server `id`, counted from 1, if the first server has the port `first`. 0 lets the
 /// system choose.
-fn port_of(server: &str, id: u16, flag: &str, first: u16) -> anyhow::Result<u16> {
+pub fn port_of(server: &str, id: u16, flag: &str, first: u16) -> anyhow::Result<u16> {
     if first == 0 {
         return Ok(0);
     }

@@ -1,6 +1,7 @@
 //! `ottla dev`: a whole cluster in one process, to try things out and for tests.
 
 mod demo;
+mod test_mode;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -14,6 +15,7 @@ use ottla_common::container::{self, ServerKind, data_dirs};
 use super::console::{DevCluster, DevConsoleArguments};
 use super::secure::{Addresses, LocalSecurity};
 use crate::output::{Output, misuse};
+use test_mode::{TestArguments, TestReady};
 
 /// The servers listen on loopback, which a published port does not reach.
 const IN_A_CONTAINER: &str = "\
@@ -29,11 +31,11 @@ pub(crate) struct DevArguments {
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
     /// The port of the first broker; further brokers use the following ports. 0 chooses free ports.
-    #[arg(long, default_value_t = 9092)]
+    #[arg(long, default_value_t = 9092, default_value_if("test", "true", "0"))]
     port: u16,
     /// The port of the first coordinator member; further members use the following ports. 0 chooses
     /// free ports.
-    #[arg(long, default_value_t = 2181)]
+    #[arg(long, default_value_t = 2181, default_value_if("test", "true", "0"))]
     coordinator_port: u16,
     /// The number of coordinator members. An existing data directory keeps its number.
     // Text, not a number: clap stores this flag and the global one of the same name in one place.
@@ -50,7 +52,8 @@ pub(crate) struct DevArguments {
     #[arg(long, conflicts_with = "registry_port")]
     no_registry: bool,
     /// The number of brokers. An existing data directory with more brokers starts all of them.
-    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=100))]
+    #[arg(long, default_value_t = 1, default_value_if("test", "true", "3"))]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..=100))]
     brokers: u16,
     /// A property of all brokers, with Kafka's name; can be repeated.
     #[arg(long, value_name = "KEY=VALUE", value_parser = crate::key_values::without_unit)]
@@ -71,10 +74,15 @@ pub(crate) struct DevArguments {
     restore: bool,
     #[command(flatten)]
     console: DevConsoleArguments,
+    #[command(flatten)]
+    testing: TestArguments,
 }
 
 /// Runs the cluster until SIGINT or SIGTERM, or until the coordinator fails.
 pub(crate) fn run(output: Output, arguments: DevArguments) -> anyhow::Result<()> {
+    if arguments.testing.test {
+        return test_mode::run(arguments);
+    }
     let began = Instant::now();
     let usual = PathBuf::from("ottla-data");
     let dir = match arguments.dir {
@@ -145,6 +153,7 @@ pub(crate) fn run(output: Output, arguments: DevArguments) -> anyhow::Result<()>
             dir: std::path::absolute(&options.dir)?,
             startup_ms: u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX),
             command_config,
+            test: None,
         };
         ready.print(output, security, arguments.demo)
     })
@@ -180,6 +189,8 @@ struct Ready {
     /// The administrator's client properties, with `--secure`.
     #[serde(skip_serializing_if = "Option::is_none")]
     command_config: Option<PathBuf>,
+    #[serde(flatten)]
+    test: Option<TestReady>,
 }
 
 impl Ready {
