@@ -53,10 +53,11 @@ pub(crate) mod unread_replies;
 mod tests;
 
 use std::any::Any;
-use std::future::Future;
+use std::future::{Future, poll_fn};
 use std::net::SocketAddr;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock, OnceLock};
+use std::task::Poll;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -108,8 +109,7 @@ pub struct ConnectionInfo {
     pub muted_until: Mutex<Option<Instant>>,
     /// State that handlers keep for this connection. Dropped with it.
     pub attachment: Mutex<Option<Arc<dyn Any + Send + Sync>>>,
-    /// No more requests are read, so those that wait for nothing in particular should end.
-    pub(crate) is_closing: AtomicBool,
+    is_closing: AtomicBool,
     /// Another broker replicates over this connection.
     pub(crate) is_follower: AtomicBool,
     pub(crate) trace: ConnectionTrace,
@@ -172,6 +172,17 @@ impl ConnectionInfo {
     /// Returns false, and changes nothing, if the connection already has another identity.
     pub(crate) fn set_identity(&self, identity: Identity) -> bool {
         *self.identity.get_or_init(|| identity.clone()) == identity
+    }
+
+    /// No more requests are read, so those that wait for nothing in particular should end.
+    pub(crate) fn is_closing(&self) -> bool {
+        self.is_closing.load(Ordering::Relaxed)
+    }
+
+    /// Completes once [`Self::is_closing`]. Only for the future of a [`Reply`]: it registers no
+    /// waker, because the connection polls that future when it begins to close.
+    pub(crate) fn closing(&self) -> impl Future<Output = ()> {
+        poll_fn(|_| if self.is_closing() { Poll::Ready(()) } else { Poll::Pending })
     }
 
     /// Stops reading requests for at least this long. Requests in flight continue.

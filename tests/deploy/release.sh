@@ -16,7 +16,7 @@ check() { # WHAT COMMAND…
 }
 release() { "$top/deploy/release" --binaries "$binaries" --out release; }
 is_refused() { ! release 2>refusal && grep 'is not empty' refusal; }
-sums_match() { (cd release && sha256sum --check --strict SHA256SUMS && [ "$(wc -l <SHA256SUMS)" = 5 ]); }
+sums_match() { (cd release && sha256sum --check --strict SHA256SUMS && [ "$(wc -l <SHA256SUMS)" = 6 ]); }
 # The messages of panics name the source files of the crates that were really linked.
 linked_crates_are_listed() {
     grep -aohE 'registry/src/[^/]+/[A-Za-z0-9_-]+-[0-9]+\.[0-9]+\.[0-9]+[^/]*/' archive/bin/* | cut -d/ -f4 | sort -u >linked
@@ -41,7 +41,7 @@ symbols_fit() {
 lacks() { ! grep "$@"; }
 
 check "the release is built" release
-check "the checksums cover five files, and match" sums_match
+check "the checksums cover six files, and match" sums_match
 check "an earlier release is not overwritten" is_refused
 mkdir archive
 tar -xzf release/ottla-*-linux-*.tar.gz -C archive --strip-components 1
@@ -50,6 +50,9 @@ tar -xzf release/ottla-chart-*.tgz
 licenses=release/THIRD-PARTY-LICENSES.txt
 check "the archive and the package have the same files" diff -r archive package/usr
 check "they have the licences" cmp "$licenses" archive/share/doc/ottla/THIRD-PARTY-LICENSES.txt
+python3 -m zipfile -e release/ottla-*.whl wheel
+check "the wheel has the archive's binary" cmp wheel/ottla/bin/ottla archive/bin/ottla
+check "the wheel has the licences" cmp "$licenses" wheel/ottla-*.dist-info/licenses/THIRD-PARTY-LICENSES.txt
 check "every linked crate is listed" linked_crates_are_listed
 check "the licence of a bundled C library is there" grep -E '^zstd-sys .*, zstd/LICENSE$' "$licenses"
 check "crates of the tests are not listed" lacks '^proptest ' "$licenses"

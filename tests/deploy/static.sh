@@ -48,6 +48,7 @@ round_trip() { # BOOTSTRAP TOPIC
 }
 
 check "the archive has the licence of glibc" grep "GNU LESSER GENERAL PUBLIC LICENSE" "$documents/THIRD-PARTY-LICENSES.txt"
+check "the wheel is for glibc and musl" ls "$2"/release/ottla-*-py3-none-manylinux_*.musllinux_*.whl
 check "the package needs no library" test "$(dpkg-deb --field "$2"/release/*.deb Depends)" = passwd
 check "the tutorial runs in the empty root" \
     env TMPDIR="$PWD" "$top/tests/manual/pages.py" "$2/confined" "$documents/docs/start/tutorial.md"

@@ -335,6 +335,7 @@ impl Connection {
     fn accept(&mut self, result: Result<Reply, Close>) {
         let mut reservation = std::mem::take(&mut self.reservation);
         let reply = match result {
+            _ if self.waiting.has_failed() => return,
             Ok(Reply::None) => return,
             Ok(Reply::Now(frame)) if self.waiting.is_empty() => return self.send(frame),
             Ok(Reply::Now(frame)) => return self.waiting.push_ready(frame),

@@ -14,6 +14,7 @@ pub(crate) struct ReplyQueue {
     waiting: VecDeque<QueuedReply>,
     /// The memory of the responses that are ready.
     memory_size: usize,
+    has_failed: bool,
 }
 
 struct QueuedReply {
@@ -34,6 +35,11 @@ impl ReplyQueue {
 
     pub(crate) fn is_empty(&self) -> bool {
         self.waiting.is_empty()
+    }
+
+    /// Whether a response is missing, so that no later one may be sent.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.has_failed
     }
 
     /// The memory of the responses that are ready.
@@ -81,7 +87,7 @@ impl ReplyQueue {
             (next, _) => next,
         };
         if let Some(Err(_)) = next {
-            *self = Self::default();
+            *self = Self { has_failed: true, ..Self::default() };
         }
         Poll::Ready(next)
     }

@@ -47,6 +47,12 @@ const WHO: u8 = b'w';
 const BROKER: u8 = b'b';
 /// Marks the connection as a follower's.
 const FOLLOWER: u8 = b'F';
+/// Like `LATER`, but has no response in the end.
+const FAIL_LATER: u8 = b'x';
+/// Answers once the connection is closing, and keeps the next request waiting until then.
+const AT_CLOSE: u8 = b'c';
+/// Like `AT_CLOSE`, but lets the next request start.
+const LATER_AT_CLOSE: u8 = b'C';
 
 struct Fake {
     /// Correlation IDs in the order of dispatch.
@@ -109,6 +115,23 @@ impl Dispatch for FakeDispatch {
             FOLLOWER => {
                 info.is_follower.store(true, Ordering::Relaxed);
                 Ok(Reply::None)
+            }
+            FAIL_LATER => Ok(Reply::Later(Box::pin(async move {
+                fake.releases.acquire().await.unwrap().forget();
+                Err(Close::Refused("failed".into()))
+            }))),
+            AT_CLOSE => {
+                while !info.is_closing() {
+                    tokio::task::yield_now().await;
+                }
+                Ok(Reply::Now(reply(id, Vec::new())))
+            }
+            LATER_AT_CLOSE => {
+                let info = Arc::clone(info);
+                Ok(Reply::Later(Box::pin(async move {
+                    info.closing().await;
+                    Ok(reply(id, Vec::new()))
+                })))
             }
             SILENT => Ok(Reply::None),
             PANIC => panic!("a handler's bug"),
@@ -563,6 +586,26 @@ async fn responses_before_a_rejected_request_are_still_sent() {
     assert_eq!(read_reply(&mut client).await.0, 1);
     assert!(is_closed(&mut client).await);
     assert_eq!(*server.fake.dispatched.lock(), [1, 2]);
+}
+
+#[tokio::test]
+async fn no_response_is_sent_in_place_of_a_missing_one() {
+    let server = Server::start(ConnectionRules::default()).await;
+    let mut client = server.connect().await;
+    client.write_all(&[request(1, &[FAIL_LATER]), request(2, &[AT_CLOSE])].concat()).await.unwrap();
+    server.fake.wait_for(2).await;
+    server.fake.releases.add_permits(1);
+    assert!(is_closed(&mut client).await);
+}
+
+#[tokio::test]
+async fn a_response_that_waits_for_nothing_in_particular_is_sent_at_a_shutdown() {
+    let server = Server::start(ConnectionRules::default()).await;
+    let mut client = server.connect().await;
+    client.write_all(&request(1, &[LATER_AT_CLOSE])).await.unwrap();
+    server.fake.wait_for(1).await;
+    server.shutdown.stop();
+    assert_eq!(read_reply(&mut client).await.0, 1);
 }
 
 #[tokio::test]

@@ -25,7 +25,7 @@ impl Partition {
     /// Returns the log end and leader epoch, for [`Partition::committed`], if records acknowledged
     /// with `acks=1` may be uncommitted only because no request has waited for a flush. Requests
     /// that flush.
-    pub(crate) fn uncommitted_end(&self) -> Option<LogEnd> {
+    pub fn uncommitted_end(&self) -> Option<LogEnd> {
         if !self.replica.needs_disk() {
             return None;
         }

@@ -229,9 +229,9 @@ impl Control {
         Ok(json!(rule.status()))
     }
 
-    /// A test whose rule never fired has not tested what it says.
+    /// Ends a test: one whose rule never fired has not tested what it says.
     fn check_faults(&self) -> Result<(), ControlError> {
-        let idle = self.faults.rules.statuses().into_iter().filter(|status| status.hits == 0);
+        let idle = self.faults.rules.end_all().into_iter().filter(|status| status.hits == 0);
         let idle: Vec<_> = idle.map(|it| format!("the rule ({}) never fired", it.rule)).collect();
         if idle.is_empty() { Ok(()) } else { Err(ControlError::Failed(idle.join("\n"))) }
     }

@@ -21,6 +21,7 @@ use std::time::Duration;
 use ottla_broker::serve::block_on;
 use ottla_cli_servers::{DevAddresses, DevOptions, DevRegistry, start_coordinators};
 use ottla_common::logging::{self, LogFormat};
+use ottla_common::process::open_files;
 use ottla_common::shutdown::{Shutdown, signalled};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
@@ -73,6 +74,7 @@ pub type OnTestReady<'a> = &'a dyn Fn(TestAddresses) -> anyhow::Result<()>;
 pub fn run(options: &TestOptions, on_ready: OnTestReady<'_>) -> anyhow::Result<()> {
     settings::check_overrides(&options.config)?;
     let chaos = options.chaos.as_ref().map(Chaos::new).transpose()?;
+    open_files::raise_limit();
     logging::start(LogFormat::Text, "warn")?;
     let mut folder = None;
     let outcome = block_on(Box::pin(async {

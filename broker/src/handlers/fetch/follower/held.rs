@@ -2,7 +2,6 @@
 //! they may have something to send, or waits for them.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ottla_common::clock::monotonic_ms;
@@ -52,7 +51,7 @@ impl HeldFetch {
     pub(super) async fn respond(mut self) -> Result<EncodedFrame, Close> {
         let deadline = Instant::now() + self.limits.wait;
         let turn = self.turn();
-        if turn.is_surplus || self.context.connection.is_closing.load(Ordering::Relaxed) {
+        if turn.is_surplus || self.context.connection.is_closing() {
             return self.finish();
         }
         let interval_ms = turn.opens_at_ms.saturating_sub(monotonic_ms());
@@ -72,7 +71,11 @@ impl HeldFetch {
             }
             let resumes_at = turn.room.and_then(|_| self.session.resumes_at());
             let wakes_at = resumes_at.into_iter().chain(paid_at).fold(deadline, Instant::min);
-            let _ = tokio::time::timeout_at(wakes_at, self.session.changed()).await;
+            tokio::select! {
+                biased;
+                _ = tokio::time::timeout_at(wakes_at, self.session.changed()) => {}
+                () = self.context.connection.closing() => return self.finish(),
+            }
         }
     }
 

@@ -152,7 +152,13 @@ impl Injector {
             Strike::TimeOut => Some(outcome_of(ErrorCode::RequestTimedOut)),
             Strike::Discard => Some(ForcedOutcome::Discard),
             Strike::Evict if self.evict(facts).await => None,
-            Strike::MoveLeader if self.move_leader(facts).await => None,
+            Strike::MoveLeader if self.move_leader(facts).await => {
+                // Otherwise the old leader serves it as a follower, which hides the move.
+                if facts.api == ApiKey::Fetch {
+                    return closed();
+                }
+                None
+            }
             Strike::Restart if self.restart() => None,
             Strike::Evict | Strike::MoveLeader | Strike::Restart => {
                 return request.serve(None).await;

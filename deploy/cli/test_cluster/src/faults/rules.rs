@@ -27,6 +27,7 @@ struct Progress {
     claimed: u32,
     hits: u32,
     ending: Option<Ending>,
+    is_checked: bool,
 }
 
 pub(crate) struct Rule {
@@ -72,6 +73,17 @@ impl Rules {
 
     pub(crate) fn statuses(&self) -> Vec<RuleStatus> {
         self.0.lock().iter().map(|rule| rule.status()).collect()
+    }
+
+    /// Ends the rules that were added since the last call, and returns them.
+    pub(crate) fn end_all(&self) -> Vec<RuleStatus> {
+        let mut statuses = Vec::new();
+        for rule in self.0.lock().iter().filter(|rule| !rule.progress.borrow().is_checked) {
+            rule.end(Ending::Release);
+            rule.progress.send_modify(|progress| progress.is_checked = true);
+            statuses.push(rule.status());
+        }
+        statuses
     }
 
     pub(super) fn claim(&self, facts: &RequestFacts) -> Option<Claim> {

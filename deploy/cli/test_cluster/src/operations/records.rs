@@ -1,6 +1,7 @@
 //! Writes records for the application to read, and reads all that it has written.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -15,6 +16,7 @@ use ottla_protocol::records::{Record, RecordHeader, RecordLimits};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Value, json};
+use tokio::time::Instant;
 
 use super::waiting::{TimeoutMs, Wait};
 use super::{API_TIMEOUT_MS, Operations};
@@ -25,6 +27,9 @@ pub(crate) const RECORDS_BYTES_MAX: usize = 64 << 20;
 
 /// What a record counts towards that, besides its key, value and headers.
 const RECORD_OVERHEAD_BYTES: usize = 64;
+
+/// Without enough in-sync replicas, records stay uncommitted for as long as the test likes.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 const FETCH_BYTES: i32 = 4 << 20;
 
@@ -221,11 +226,12 @@ impl Operations {
         led.retain(|partition| {
             &*partition.topic_partition().topic == topic && partition.is_leader()
         });
-        let mut has_open_transaction = false;
+        let (deadline, mut has_open_transaction) = (Instant::now() + COMMIT_TIMEOUT, false);
         for partition in led {
-            let end = partition.log().log_end_offset();
+            let unflushed = partition.uncommitted_end().map(|end| end.end_offset);
+            let end = unflushed.unwrap_or_else(|| partition.log().log_end_offset());
             // After an error, readers find the new leader, or get the error themselves.
-            let _ = partition.committed(end, partition.leader_epoch(), wait.deadline()).await;
+            let _ = partition.committed(end, partition.leader_epoch(), deadline).await;
             has_open_transaction |= partition.log().last_stable_offset() < end;
         }
         let states = ["PrepareCommit", "PrepareAbort"].map(str::to_owned).to_vec();

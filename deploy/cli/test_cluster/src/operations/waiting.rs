@@ -34,10 +34,6 @@ impl Wait {
         Self { began: Instant::now(), timeout: Duration::from_millis(timeout.0.into()) }
     }
 
-    pub(crate) fn deadline(&self) -> Instant {
-        self.began + self.timeout
-    }
-
     /// Pauses before the next look. Once the time is up, fails with `state`, which says what is
     /// still missing.
     pub(crate) async fn pause(&self, state: impl Display + Send) -> Result<(), ControlError> {
