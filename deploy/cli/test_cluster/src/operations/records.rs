@@ -228,7 +228,7 @@ impl Operations {
         });
         let (deadline, mut has_open_transaction) = (Instant::now() + COMMIT_TIMEOUT, false);
         for partition in led {
-            let unflushed = partition.uncommitted_end().map(|end| end.end_offset);
+            let unflushed = partition.uncommitted_end().map(|end| end.offset);
             let end = unflushed.unwrap_or_else(|| partition.log().log_end_offset());
             // After an error, readers find the new leader, or get the error themselves.
             let _ = partition.committed(end, partition.leader_epoch(), deadline).await;
