@@ -3,6 +3,7 @@
 //! An [`Interceptor`] is only ever an argument of `Broker::start_on`: no config, variable, znode or
 //! request can install one. `tests/tidy` checks who implements and passes it.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
@@ -22,6 +23,7 @@ pub trait Interceptor: Send + Sync {
 }
 
 /// A request that no handler has seen yet.
+#[derive(Clone)]
 pub struct ClientRequest<'a> {
     pub header: RequestHeader,
     pub body: Reader,
@@ -32,6 +34,10 @@ pub struct ClientRequest<'a> {
 impl<'a> ClientRequest<'a> {
     pub fn parts(&self) -> &'a Parts {
         &self.handlers.parts
+    }
+
+    pub fn peer(&self) -> SocketAddr {
+        self.connection.peer
     }
 
     /// Passes the request to its handler, with the metadata as it is now.

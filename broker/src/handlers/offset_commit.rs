@@ -32,9 +32,6 @@ pub(crate) fn handle(context: Context, request: OffsetCommitRequest) -> Result<R
         let refused = respond(&request, std::iter::repeat(ErrorCode::GroupAuthorizationFailed));
         return context.reply(refused);
     }
-    if let Err(error) = context.check_forced() {
-        return context.reply(respond(&request, std::iter::repeat(error)));
-    }
     let checked = check(&context, &request);
     let offsets: Vec<OffsetToCommit<'_>> = checked.iter().filter_map(|c| c.ok()).collect();
     let commit = Commit {

@@ -27,6 +27,7 @@
 //!
 //! Missing: nothing.
 
+mod discarding;
 mod first_writes;
 mod forwarding;
 mod refusals;
@@ -345,8 +346,8 @@ fn append(
     request: AppendRequest,
 ) -> Result<Appended, AppendRefused> {
     let name = partition.topic_partition();
-    if context.forced_for(&name.topic) == Some(ForcedOutcome::Discard) && partition.is_leader() {
-        return Ok(discarded(partition));
+    if context.forced_for(&name.topic) == Some(ForcedOutcome::Discard) {
+        return discarding::discard(partition, request.records);
     }
     let size = request.records.len() as u64;
     let appended = partition.append(request)?;
@@ -355,19 +356,6 @@ fn append(
     context.parts.metrics.count_traffic(&name.topic, context.header.client_id.as_deref(), traffic);
     context.note_write(partition.topic_id(), name.partition, appended.base_offset, size);
     Ok(appended)
-}
-
-/// The acknowledgement of a batch that is not stored. The next batch gets the same offset.
-fn discarded(partition: &Partition) -> Appended {
-    let base_offset = partition.log().log_end_offset();
-    Appended {
-        base_offset,
-        last_offset: base_offset,
-        log_append_time_ms: -1,
-        log_start_offset: partition.log().log_start_offset(),
-        leader_epoch: partition.leader_epoch(),
-        awaits_commit: false,
-    }
 }
 
 /// Notes a refusal for `ottla why`, and returns its entry in the response.

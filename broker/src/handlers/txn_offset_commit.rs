@@ -55,9 +55,6 @@ pub(crate) fn handle(context: Context, request: TxnOffsetCommitRequest) -> Serve
         let error = ErrorCode::GroupAuthorizationFailed;
         return Served::Now(refuse_all(&context, &request, error));
     }
-    if let Err(error) = context.check_forced() {
-        return Served::Now(refuse_all(&context, &request, error));
-    }
     if check(&context, &request).iter().all(Result::is_err) {
         // Nothing to write, so the transaction need not know of the group.
         return Served::Now(reply_without_writing(&context, &request, ErrorCode::None));

@@ -175,10 +175,10 @@ impl FetchSessions {
     }
 
     /// The partitions of a session, which its incremental requests do not repeat.
-    pub fn partitions_of(&self, session_id: i32) -> Vec<(TopicKey, i32)> {
+    pub fn partitions_of(&self, session_id: i32) -> Vec<WantedPartition> {
         let table = self.table.lock();
         let Some(entry) = table.entries.get(&session_id) else { return Vec::new() };
-        entry.session.lock().places.keys().cloned().collect()
+        entry.session.lock().partitions.values().map(|cached| cached.wanted.clone()).collect()
     }
 
     /// Begins a fetch. `random` seeds the ID of a new session. An error applies to the whole

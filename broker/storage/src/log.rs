@@ -75,6 +75,7 @@ use crate::formats::leader_epochs::{EpochEnd, LeaderEpochs};
 pub use crate::segment::recent_batches::Keep;
 use crate::segment::timestamps::{TimestampSearch, TimestampedOffset};
 pub use append_validation::AppendOrigin;
+pub use append_validation::check_client_batch;
 use append_validation::validate_for_leader;
 use cleaning_state::CleaningState;
 use damage::{DamageRecord, LogDamage};

@@ -2,6 +2,7 @@
 
 import math
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from typing import Literal, Self
 
 from ottla._errors import InvalidArgumentError, OttlaError
@@ -20,6 +21,12 @@ def milliseconds(seconds: float) -> int:
     if not 0 <= seconds <= SECONDS_MAX:
         raise InvalidArgumentError(f"{seconds} is not a time from 0 to {SECONDS_MAX} seconds")
     return math.ceil(seconds * 1000)
+
+
+def names(topics: tuple[str, ...]) -> tuple[str, ...]:
+    if not all(isinstance(topic, str) for topic in topics):
+        raise TypeError("give each topic as an argument of its own, as a str")
+    return topics
 
 
 class Rule:
@@ -71,6 +78,11 @@ class Broker:
     def __repr__(self) -> str:
         return f"<Broker {self.id} at {self.address}>"
 
+    @property
+    def state(self) -> str:
+        """`running`, `frozen`, `stopping` or `down`."""
+        return str(next(found["state"] for found in self._process.call("status")["brokers"] if found["id"] == self.id))
+
     def stop(self) -> None:
         """Hands its leaders over, and stops it cleanly."""
         self._process.call("stop_broker", broker=self.id)
@@ -92,6 +104,10 @@ class Broker:
         self._process.call("thaw_broker", broker=self.id)
 
 
+def id_of(broker: int | Broker | None) -> int | None:
+    return broker.id if isinstance(broker, Broker) else broker
+
+
 class Cluster:
     """Starts an empty cluster, which runs until `close`, the end of a `with` block, or the end of this process.
 
@@ -105,6 +121,8 @@ class Cluster:
         flags = [f"--brokers={brokers}"]
         for key, value in (config or {}).items():
             flags.append(f"--config={key}={str(value).lower() if isinstance(value, bool) else value}")
+        if not isinstance(chaos, int):
+            raise TypeError(f"chaos must be True, False or a seed, not {chaos!r}")
         if chaos is not False:
             flags.append("--chaos" if chaos is True else f"--chaos={chaos}")
         if chaos_clients is not None:
@@ -118,7 +136,7 @@ class Cluster:
         self.chaos_seed: int | None = ready.get("chaos_seed")
         self.pid = self._process.pid
         self.brokers = tuple(Broker(self._process, int(number), address) for number, address in ready["brokers"].items())
-        self._is_closed = False
+        self._last_faults: list[ChaosFault] | None = None
 
     def __repr__(self) -> str:
         return f"<Cluster at {self.bootstrap_servers}>"
@@ -129,16 +147,26 @@ class Cluster:
     def __exit__(self, error: type[BaseException] | None, *_: object) -> None:
         """Fails if a rule never fired, unless the block has failed already."""
         try:
-            if error is None and not self._is_closed:
+            if error is None and not self.closed:
                 self.check_faults()
         finally:
             self.close()
 
     def close(self) -> None:
         """Ends the cluster and removes its data."""
-        was_closed, self._is_closed = self._is_closed, True
-        if (status := self._process.close()) != 0 and not was_closed:
-            raise OttlaError(f"the cluster has ended with the status {status}:\n{self.log()}".rstrip())
+        if self.closed:
+            return
+        try:
+            with suppress(OttlaError):
+                self._last_faults = self.chaos_faults()
+        finally:
+            status = self._process.close()
+        if status != 0:
+            raise OttlaError(f"the cluster has ended with the status {status}\n{self.log()}".rstrip())
+
+    @property
+    def closed(self) -> bool:
+        return self._process.closed
 
     def log(self) -> str:
         """The servers' warnings and errors so far."""
@@ -150,7 +178,7 @@ class Cluster:
         """By default, a topic has one partition and three replicas."""
         __tracebackhide__ = True
         self._process.call(
-            "create_topics", topics=topics, partitions=partitions, replication_factor=replication_factor, config=dict(config or {})
+            "create_topics", topics=names(topics), partitions=partitions, replication_factor=replication_factor, config=dict(config or {})
         )
 
     def produce(
@@ -188,17 +216,17 @@ class Cluster:
     def wait_consumed(self, group: str, *topics: str, timeout: float = TIMEOUT_S) -> None:
         """Waits until the group has committed all records of these topics."""
         __tracebackhide__ = True
-        self._process.call("wait_consumed", group=group, topics=topics, timeout_ms=milliseconds(timeout))
+        self._process.call("wait_consumed", group=group, topics=names(topics), timeout_ms=milliseconds(timeout))
 
     def evict(self, group: str) -> int:
         """Removes all members of a group, as if their sessions had expired. Returns their number."""
         __tracebackhide__ = True
         return int(self._process.call("evict", group=group)["evicted"])
 
-    def move_leader(self, topic: str, partition: int = 0, *, to: int | None = None) -> int:
+    def move_leader(self, topic: str, partition: int = 0, *, to: int | Broker | None = None) -> int:
         """Makes another in-sync replica the leader, and returns its broker's ID."""
         __tracebackhide__ = True
-        return int(self._process.call("move_leader", topic=topic, partition=partition, to=to)["leader"])
+        return int(self._process.call("move_leader", topic=topic, partition=partition, to=id_of(to))["leader"])
 
     def broker(self, number: int) -> Broker:
         """The broker with this ID, counted from 1."""
@@ -217,15 +245,15 @@ class Cluster:
         topic: str | None = None,
         group: str | None = None,
         client_id: str | None = None,
-        broker: int | None = None,
+        broker: int | Broker | None = None,
         skip: int = 0,
         times: int | None = 1,
     ) -> Rule:
         """Adds a rule, which skips `skip` matching requests and then hits `times` of them, or with `None` all."""
         __tracebackhide__ = True
         delay_ms = None if delay is None else milliseconds(delay)
-        selection = {"topic": topic, "group": group, "client_id": client_id, "broker": broker, "skip": skip, "times": times}
-        rule = self._process.call("add_fault", api=api, action=action, error=error, delay_ms=delay_ms, **selection)
+        selection = {"topic": topic, "group": group, "client_id": client_id, "broker": id_of(broker)}
+        rule = self._process.call("add_fault", api=api, action=action, error=error, delay_ms=delay_ms, skip=skip, times=times, **selection)
         return Rule(self._process, rule["id"], rule["rule"])
 
     def check_faults(self) -> None:
@@ -235,7 +263,11 @@ class Cluster:
 
     def chaos_faults(self) -> list[ChaosFault]:
         """What chaos has done so far: the newest thousand faults, in their order."""
-        chaos = self._process.call("status")["chaos"] or {"count": 0, "faults": []}
+        if self.chaos_seed is None:
+            return []
+        if self._last_faults is not None:
+            return self._last_faults
+        chaos = self._process.call("status")["chaos"]
         first = chaos["count"] - len(chaos["faults"]) + 1
         return [
             ChaosFault(number, fault["kind"], fault["api"], fault["client_id"], fault["text"], fault["remedy"])

@@ -6,7 +6,7 @@ class OttlaError(Exception):
 
 
 class InvalidArgumentError(OttlaError, ValueError):
-    """The message names the valid choices."""
+    """An argument is wrong, such as a rule with an unknown API."""
 
 
 class WaitTimeoutError(OttlaError, TimeoutError):

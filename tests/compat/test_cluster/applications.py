@@ -40,8 +40,7 @@ def running(service: Service, servers: str) -> Iterator[Counter[bytes]]:
 
 def confluent_consumer(servers: str, **config: object) -> confluent.Consumer:
     usual = {"bootstrap.servers": servers, "group.id": "billing", "auto.offset.reset": "earliest", "enable.auto.commit": False}
-    # The library's fetches would otherwise pause for half a second after each leader change.
-    consumer = confluent.Consumer({**usual, "fetch.wait.max.ms": 50, "fetch.error.backoff.ms": 50, **config})
+    consumer = confluent.Consumer({**usual, **config})
     consumer.subscribe(["orders"])
     return consumer
 
@@ -173,5 +172,7 @@ def invoice(consumer: confluent.Consumer, producer: confluent.Producer, message:
     membership = consumer.consumer_group_metadata()
     producer.begin_transaction()
     producer.produce("invoices", message.value())
+    # Otherwise librdkafka's abort can wait for a retry that it never sends, until the transaction times out.
+    producer.flush()
     retried(lambda: producer.send_offsets_to_transaction(offsets, membership))
     retried(producer.commit_transaction)

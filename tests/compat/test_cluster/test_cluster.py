@@ -1,9 +1,11 @@
 """The fixture's records, waits and brokers, with real clients."""
 
+import asyncio
 import socket
 from concurrent.futures import ThreadPoolExecutor
 from threading import Event
 
+import aiokafka
 import pytest
 from confluent_kafka import ShareConsumer
 from confluent_kafka.admin import AdminClient
@@ -150,6 +152,8 @@ def test_a_cluster_that_is_killed_whole_has_its_records_again(ottla: Cluster) ->
         other.bind((host, int(port)))
     with pytest.raises(OttlaError, match="cannot kill broker 1: it is down"):
         ottla.broker(1).kill()
+    with pytest.raises(OttlaError, match="has stopped all brokers"):
+        ottla.produce("orders", b"b")
     for broker in ottla.brokers:
         broker.start()
     assert values(ottla, "orders") == [b"a"]
@@ -177,7 +181,44 @@ def test_the_marker_shapes_the_cluster(ottla: Cluster) -> None:
         ottla.move_leader("orders")
 
 
-def test_retention_does_not_wait_for_minutes(ottla: Cluster) -> None:
+def test_only_a_topic_with_a_retention_loses_its_old_records(ottla: Cluster) -> None:
     ottla.create_topics("brief", config={"retention.ms": 1})
-    ottla.produce("brief", b"a")
-    until(lambda: not ottla.records("brief"))
+    for topic in ("orders", "brief", "brief"):
+        ottla.produce(topic, b"a", timestamp_ms=1000)
+        # Once that record has gone, retention has seen the other topic too.
+        until(lambda: not ottla.records("brief"))
+    assert values(ottla, "orders") == [b"a"]
+
+
+def test_an_acknowledged_record_that_nobody_can_read_yet_is_not_passed_over(ottla: Cluster) -> None:
+    ottla.create_topics("orders", config={"min.insync.replicas": 3})
+    ottla.broker(3).stop()
+    assert Writer(ottla, acks=1).send("orders", b"a") == [None]
+    with pytest.raises(WaitTimeoutError, match="orders-0 has records that too few replicas have"):
+        ottla.records("orders", timeout=0)
+    with pytest.raises(WaitTimeoutError, match="too few replicas"):
+        ottla.wait_consumed("billing", "orders", timeout=0)
+    ottla.broker(3).start()
+    assert values(ottla, "orders") == [b"a"]
+
+
+@pytest.mark.ottla(chaos=1)
+def test_chaos_drops_no_batch_that_a_broker_would_refuse(ottla: Cluster) -> None:
+    ottla.create_topics("compacted", config={"cleanup.policy": "compact"})
+    (error,) = Writer(ottla, acks=1).send("compacted", b"without a key")
+    assert error is not None and error.name() == "INVALID_RECORD"
+
+
+@pytest.mark.ottla(chaos=1)
+def test_a_consumer_that_commits_as_it_closes_ends_under_chaos(ottla: Cluster) -> None:
+    """aiokafka would never finish closing if that commit lost its connection."""
+    ottla.produce("orders", b"a")
+
+    async def read_one() -> None:
+        config = {"bootstrap_servers": ottla.bootstrap_servers, "group_id": "billing", "auto_offset_reset": "earliest"}
+        async with aiokafka.AIOKafkaConsumer("orders", **config) as consumer:
+            await consumer.getone()
+
+    for _ in range(2):
+        asyncio.run(asyncio.wait_for(read_one(), TIMEOUT_S))
+    assert [fault.kind for fault in ottla.chaos_faults() if fault.api == "OffsetCommit"] == ["evict", "evict_after_commit"]

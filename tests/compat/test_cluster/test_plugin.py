@@ -36,13 +36,50 @@ def test_own(ottla):
     ottla.fault("Produce", "disconnect", topic="ordres")
 def test_shared(ottla_session):
     ottla_session.fault("Fetch", "hold")
-def test_after_it(ottla_session):
-    pass
+def test_fetched_late(request):
+    request.getfixturevalue("ottla_session").fault("Heartbeat", "hold")
+def test_after_a_subtest(ottla, subtests):
+    with subtests.test():
+        pass
+    ottla.fault("EndTxn", "hold")
+def test_after_them(ottla_session):
+    ottla_session.broker(1).freeze()
+    ottla_session.broker(2).kill()
+def test_with_all_brokers_again(ottla_session):
+    assert [broker.state for broker in ottla_session.brokers] == ["running"] * 3
+def test_that_closes(ottla):
+    ottla.close()
 """
     output = run(tmp_path, tests)
     assert 'the rule (Produce disconnect, topic "ordres") never fired' in output
-    assert "the rule (Fetch hold) never fired" in output
-    assert "2 failed, 1 passed in" in output
+    for api in ("Fetch", "Heartbeat", "EndTxn"):
+        assert f"the rule ({api} hold) never fired" in output
+    assert "4 failed, 3 passed" in output
+
+
+def test_a_failed_teardown_and_an_interrupted_test_name_their_faults(tmp_path: Path) -> None:
+    tests = f"""{WRITES}
+import contextlib, pytest
+@pytest.fixture
+def checked(ottla):
+    yield
+    write(ottla, "late")
+def test_teardown(checked):
+    pass
+def test_interrupted(ottla):
+    with contextlib.suppress(AssertionError):
+        write(ottla, "hung")
+    raise KeyboardInterrupt
+"""
+    output = run(tmp_path, tests, "--ottla-chaos-seed=7", "--junit-xml=results.xml", "--show-capture=no")
+    assert output.count("--ottla-chaos-seed=7;") == 2, output
+    assert 'Produce from "late"' in output and 'Produce from "hung"' in output
+    assert "--ottla-chaos-seed=7;" in (tmp_path / "results.xml").read_text()
+
+
+def test_a_marker_that_would_have_no_effect_is_refused(tmp_path: Path) -> None:
+    tests = "import pytest\n@pytest.mark.ottla(brokers=1)\ndef test_it(ottla_session): pass"
+    assert "shapes only the fixture ottla" in run(tmp_path, tests)
 
 
 @pytest.mark.parametrize("workers", ["0", "2"])
@@ -61,14 +98,14 @@ def test_exempt(ottla):
 """
     output = run(tmp_path, tests, "--ottla-chaos", "--ottla-chaos-clients=app", "-n", workers)
     assert output.count("--ottla-chaos-seed=") == 2, output
-    assert output.count('1. Produce from "app" for app: applied it, and ') == 2
+    assert output.count('1. Produce from "app" for app: handled it, and ') == 2
     assert output.count("The client wrote without idempotence") == 2
     assert " faults in 3 tests; 1 of them got none" in output
     assert "2 failed, 2 passed in" in output
 
 
 def test_chaos_that_reaches_no_test_says_so(tmp_path: Path) -> None:
-    assert "Ottla chaos: no faults, since no test used" in run(tmp_path, "def test_it(): pass", "--ottla-chaos")
+    assert "Ottla chaos: no faults, since no test ran on" in run(tmp_path, "def test_it(): pass", "--ottla-chaos")
     assert "needs --ottla-chaos" in run(tmp_path, "def test_it(): pass", "--ottla-chaos-clients=app")
 
 
@@ -85,10 +122,12 @@ def test_a_killed_run_leaves_no_process_and_no_directory(tmp_path: Path, workers
     temporary, started = tmp_path / "temporary", tmp_path / "started"
     temporary.mkdir()
     (tmp_path / "test_it.py").write_text(f"""
-import json, pathlib, signal
+import json, os, pathlib, signal
 def test_it(ottla, ottla_session):
+    if not (child := os.fork()):
+        signal.pause()
     ottla.produce("orders", b"a")
-    pathlib.Path("partial").write_text(json.dumps([ottla.pid, ottla_session.pid]))
+    pathlib.Path("partial").write_text(json.dumps([child, ottla.pid, ottla_session.pid]))
     pathlib.Path("partial").rename("{started.name}")
     signal.pause()
 """)
@@ -97,12 +136,16 @@ def test_it(ottla, ottla_session):
     with subprocess.Popen(command, cwd=tmp_path, env=environment, stdout=subprocess.DEVNULL, start_new_session=True) as run:
         try:
             until(started.exists)
-            pids = json.loads(started.read_text())
+            child, *pids = json.loads(started.read_text())
             assert (len(list(temporary.iterdir())), [is_running(pid) for pid in pids]) == (2, [True, True])
         finally:
             # With workers, the whole group, as a job's time limit does it.
             (os.kill if workers == "0" else os.killpg)(run.pid, signal.SIGKILL)
-    until(lambda: not any(is_running(pid) for pid in pids))
+    try:
+        until(lambda: not any(is_running(pid) for pid in pids))
+    finally:
+        if workers == "0":
+            os.kill(child, signal.SIGKILL)
     assert list(temporary.iterdir()) == []
 
 

@@ -1,11 +1,11 @@
 """What each rule does to real clients."""
 
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 
 import kafka
 import pytest
-from confluent_kafka import KafkaError, KafkaException, TopicPartition
+from confluent_kafka import Consumer, KafkaError, KafkaException, TopicPartition
 from ottla import Cluster, InvalidArgumentError, OttlaError, WaitTimeoutError
 
 from clients import TIMEOUT_S, Writer, reader, receive, until, values
@@ -101,6 +101,15 @@ def test_only_a_commit_that_times_out_is_applied(ottla: Cluster, error: str, com
         assert (found.offset if found.offset >= 0 else None) == committed
 
 
+def test_a_commit_that_is_refused_for_one_topic_holds_for_the_other(ottla: Cluster) -> None:
+    ottla.fault("OffsetCommit", "error", error="TOPIC_AUTHORIZATION_FAILED", topic="orders")
+    offsets = [TopicPartition("orders", 0, 5), TopicPartition("other", 0, 5)]
+    with closing(Consumer({"bootstrap.servers": ottla.bootstrap_servers, "group.id": "billing"})) as consumer:
+        with suppress(KafkaException):
+            consumer.commit(offsets=offsets, asynchronous=False)
+        assert [found.offset == 5 for found in consumer.committed(offsets, TIMEOUT_S)] == [False, True]
+
+
 def test_a_fetch_error_finds_its_topic_in_a_session(ottla: Cluster) -> None:
     ottla.produce("orders", b"a")
     config = {"bootstrap_servers": ottla.bootstrap_servers, "auto_offset_reset": "earliest", "fetch_max_wait_ms": 20}
@@ -151,3 +160,5 @@ def test_mistakes_with_rules_are_named(ottla: Cluster) -> None:
         rule.wait(timeout=0)
     with pytest.raises(OttlaError, match=r'\(Produce disconnect, topic "ordres"\) never fired'):
         ottla.check_faults()
+    with pytest.raises(OttlaError, match="has ended after 0 of 1 hits"):
+        rule.wait()

@@ -20,12 +20,12 @@ pub enum ForcedOutcome {
 #[derive(Clone, Debug)]
 pub struct Forced {
     pub outcome: ForcedOutcome,
-    /// In Produce and Fetch, the only topic that it applies to.
+    /// The only topic of the request that it applies to. A commit is applied as a whole.
     pub topic: Option<String>,
 }
 
 impl Context {
-    /// The forced outcome for one topic of a Produce or Fetch request.
+    /// The forced outcome for one topic of the request.
     pub(crate) fn forced_for(&self, topic: &str) -> Option<ForcedOutcome> {
         let forced = self.forced.as_deref()?;
         forced.topic.as_deref().is_none_or(|only| only == topic).then_some(forced.outcome)

@@ -150,5 +150,7 @@ pub(crate) fn readable_topic<'a>(
     name: &str,
     id: TopicId,
 ) -> Result<&'a TopicImage, ErrorCode> {
-    AskedTopic::new(by_id, name, id).authorized(context, Operation::Read).map(|found| &**found)
+    let found = AskedTopic::new(by_id, name, id).authorized(context, Operation::Read)?;
+    context.check_forced_for(&found.name)?;
+    Ok(found)
 }

@@ -67,6 +67,18 @@ pub(crate) fn batch_error(error: BatchError) -> AppendError {
     }
 }
 
+/// Checks a client's batch as an append would, apart from its producer's state.
+///
+/// # Errors
+/// The append's error.
+pub fn check_client_batch(
+    records: Bytes,
+    config: &LogConfig,
+    now_ms: i64,
+) -> Result<(), AppendError> {
+    validate_for_leader(records, config, AppendOrigin::Client, now_ms).map(drop)
+}
+
 pub(crate) fn validate_for_leader(
     mut records: Bytes,
     config: &LogConfig,

@@ -83,6 +83,7 @@ pub(crate) fn run(output: Output, arguments: DevArguments) -> anyhow::Result<()>
     if arguments.testing.test {
         return test_mode::run(arguments);
     }
+    arguments.testing.refuse_without_test()?;
     let began = Instant::now();
     let usual = PathBuf::from("ottla-data");
     let dir = match arguments.dir {

@@ -46,6 +46,7 @@ struct Command {
 pub(crate) struct TestBroker {
     pub id: BrokerId,
     pub address: String,
+    pub serves_registry: bool,
     state: watch::Sender<BrokerState>,
     /// `None` unless it serves.
     parts: Mutex<Option<Arc<Parts>>>,
@@ -105,7 +106,9 @@ impl Brokers {
     /// Whether all brokers run, and all replicas are in sync.
     pub(crate) fn are_whole(&self) -> bool {
         self.all().all(|broker| broker.state() == BrokerState::Running)
-            && self.all_show(|image| partitions(image).all(|it| it.isr.len() == it.replicas.len()))
+            && self.all_show(|image| {
+                partitions(image).all(|state| state.isr.len() == state.replicas.len())
+            })
     }
 }
 

@@ -173,7 +173,8 @@ impl Control {
     fn status(&self) -> Value {
         let brokers = self.operations.brokers.all();
         let brokers =
-            brokers.map(|it| json!({ "id": it.id.0, "address": it.address, "state": it.state() }));
+            brokers.map(|broker| {
+json!({ "id": broker.id.0, "address": broker.address, "state": broker.state() })});
         json!({
             "brokers": brokers.collect::<Vec<_>>(),
             "rules": self.faults.rules.statuses(),
@@ -215,6 +216,10 @@ impl Control {
                 return Ok(json!(status));
             }
             let (rule, found) = (status.rule, status.hits);
+            if status.ended {
+                let text = format!("the rule ({rule}) has ended after {found} of {hits} hits");
+                return Err(ControlError::Failed(text));
+            }
             wait.pause(format!("the rule ({rule}) has hit {found} of {hits} requests")).await?;
         }
     }
@@ -232,7 +237,8 @@ impl Control {
     /// Ends a test: one whose rule never fired has not tested what it says.
     fn check_faults(&self) -> Result<(), ControlError> {
         let idle = self.faults.rules.end_all().into_iter().filter(|status| status.hits == 0);
-        let idle: Vec<_> = idle.map(|it| format!("the rule ({}) never fired", it.rule)).collect();
+        let idle: Vec<_> =
+            idle.map(|status| format!("the rule ({}) never fired", status.rule)).collect();
         if idle.is_empty() { Ok(()) } else { Err(ControlError::Failed(idle.join("\n"))) }
     }
 }

@@ -2,7 +2,7 @@
 //! the end. What a killed cluster has left is removed by the next one.
 
 use std::fs::{self, DirBuilder, File};
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
@@ -10,7 +10,7 @@ use anyhow::Context as _;
 
 const PREFIX: &str = "ottla-test-";
 
-/// Locked for as long as the cluster runs.
+/// Locked for as long as the cluster runs. It holds the folder's path, which a copy does not have.
 const OWNER_FILE: &str = "test-cluster.lock";
 
 /// A start makes over a hundred fsyncs, which cost nothing here.
@@ -41,8 +41,9 @@ impl TestFolder {
         DirBuilder::new().mode(0o700).create(&path)?;
         // It gets its name once it is locked, or another cluster could take it for abandoned.
         let unnamed = path.join("lock");
-        let locked = File::create_new(&unnamed).and_then(|owner| {
+        let locked = File::create_new(&unnamed).and_then(|mut owner| {
             owner.lock()?;
+            owner.write_all(path.as_os_str().as_encoded_bytes())?;
             fs::rename(&unnamed, path.join(OWNER_FILE))?;
             Ok(owner)
         });
@@ -82,15 +83,18 @@ fn parent() -> PathBuf {
 }
 
 /// Removes the folders that have our name, belong to this user, and have an owner's file that
-/// nobody has locked.
+/// names them and that nobody has locked.
 fn remove_abandoned(parent: &Path) {
     let user = rustix::process::geteuid().as_raw();
     for entry in fs::read_dir(parent).into_iter().flatten().flatten() {
         let is_ours = entry.file_name().to_str().is_some_and(|name| name.starts_with(PREFIX))
             && entry.metadata().is_ok_and(|folder| folder.is_dir() && folder.uid() == user);
+        let mut named = Vec::new();
         if is_ours
-            && let Ok(owner) = File::open(entry.path().join(OWNER_FILE))
+            && let Ok(mut owner) = File::open(entry.path().join(OWNER_FILE))
             && owner.try_lock().is_ok()
+            && owner.read_to_end(&mut named).is_ok()
+            && named == entry.path().as_os_str().as_encoded_bytes()
         {
             let _ = fs::remove_dir_all(entry.path());
         }
@@ -106,10 +110,11 @@ mod tests {
         let parent = tempfile::tempdir().unwrap();
         let running = TestFolder::create_in(parent.path()).unwrap();
         let killed = TestFolder::create_in(parent.path()).unwrap().path;
-        let (similar, copy) = (parent.path().join("ottla-test-data"), parent.path().join("copy"));
+        let (similar, copy) =
+            (parent.path().join("ottla-test-data"), killed.with_extension("saved"));
         fs::create_dir(&similar).unwrap();
         fs::create_dir(&copy).unwrap();
-        fs::write(copy.join(OWNER_FILE), "").unwrap();
+        fs::copy(killed.join(OWNER_FILE), copy.join(OWNER_FILE)).unwrap();
         std::os::unix::fs::symlink(&copy, parent.path().join("ottla-test-link")).unwrap();
 
         let next = TestFolder::create_in(parent.path()).unwrap();

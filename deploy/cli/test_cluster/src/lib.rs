@@ -19,6 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_broker::serve::block_on;
+use ottla_cli_records::output::misuse;
 use ottla_cli_servers::{DevAddresses, DevOptions, DevRegistry, start_coordinators};
 use ottla_common::logging::{self, LogFormat};
 use ottla_common::process::open_files;
@@ -36,6 +37,9 @@ use operations::Operations;
 
 /// How long the coordinators may take to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// All start at once, and every pair of them connects.
+const BROKERS_MAX: u16 = 12;
 
 /// The flags of `ottla dev --test`, which describes them.
 pub struct TestOptions {
@@ -72,6 +76,9 @@ pub type OnTestReady<'a> = &'a dyn Fn(TestAddresses) -> anyhow::Result<()>;
 /// Runs the cluster until a signal, the end of standard input or the failure of a server. Then
 /// removes its data.
 pub fn run(options: &TestOptions, on_ready: OnTestReady<'_>) -> anyhow::Result<()> {
+    if options.brokers > BROKERS_MAX {
+        return Err(misuse(format!("--test takes {BROKERS_MAX} brokers at most")));
+    }
     settings::check_overrides(&options.config)?;
     let chaos = options.chaos.as_ref().map(Chaos::new).transpose()?;
     open_files::raise_limit();
@@ -100,7 +107,8 @@ async fn serve(
 ) -> anyhow::Result<()> {
     let port = ControlPort::bind(options.control_port).await?;
     let members = start_coordinators(&coordinator_options(options, dir), shutdown).await?;
-    let coordinator: Vec<_> = members.iter().map(|it| it.client_address.to_string()).collect();
+    let coordinator: Vec<_> =
+        members.iter().map(|member| member.client_address.to_string()).collect();
     let coordinator = coordinator.join(",");
     let (mut supervisor, brokers) = Supervisor::new(options, dir, &coordinator)?;
     let operations = Operations::new(brokers);

@@ -3,21 +3,21 @@
 
 pub(crate) mod groups;
 pub(crate) mod leaders;
+pub(crate) mod readers;
 pub(crate) mod records;
 pub(crate) mod topics;
 pub(crate) mod waiting;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ottla_client::admin::Admin;
 use ottla_client::cluster::{Cluster, ClusterOptions};
 use ottla_common::kafka_client::{ClientError, ClientOptions};
-use ottla_common::types::TopicPartition;
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 
 use crate::brokers::Brokers;
+use readers::Readers;
 
 /// No fault applies to it.
 pub(crate) const CONTROL_CLIENT_ID: &str = "ottla-test-control";
@@ -31,18 +31,22 @@ pub(crate) struct Operations {
     pub brokers: Brokers,
     /// Connected when it is first needed.
     admin: Arc<OnceCell<Admin>>,
-    /// The partitions that each client ID has fetched since it last joined a group.
-    fetched: Arc<Mutex<BTreeSet<(String, TopicPartition)>>>,
+    pub readers: Arc<Mutex<Readers>>,
 }
 
 impl Operations {
     pub(crate) fn new(brokers: Brokers) -> Self {
-        Self { brokers, admin: Arc::default(), fetched: Arc::default() }
+        Self { brokers, admin: Arc::default(), readers: Arc::default() }
     }
 
     async fn admin(&self) -> Result<&Admin, ClientError> {
+        if self.brokers.serving().is_empty() {
+            let reason = "the test has stopped all brokers".to_owned();
+            return Err(ClientError::NoBootstrapServer { reason });
+        }
         let connect = || async {
-            let bootstrap: Vec<_> = self.brokers.all().map(|it| it.address.clone()).collect();
+            let bootstrap: Vec<_> =
+                self.brokers.all().map(|broker| broker.address.clone()).collect();
             let options = ClusterOptions {
                 client: ClientOptions::named(CONTROL_CLIENT_ID),
                 retry_backoff_ms: 5,
@@ -53,18 +57,5 @@ impl Operations {
             Cluster::connect(&bootstrap, options).await.map(Admin::new)
         };
         self.admin.get_or_try_init(connect).await
-    }
-
-    pub(crate) fn note_fetch(&self, client_id: &str, partitions: &[TopicPartition]) {
-        let fetched = partitions.iter().map(|name| (client_id.to_owned(), name.clone()));
-        self.fetched.lock().extend(fetched);
-    }
-
-    pub(crate) fn note_join(&self, client_id: &str) {
-        self.fetched.lock().retain(|(fetcher, _)| fetcher != client_id);
-    }
-
-    fn has_fetched(&self, client_id: &str, partition: &TopicPartition) -> bool {
-        self.fetched.lock().contains(&(client_id.to_owned(), partition.clone()))
     }
 }

@@ -90,6 +90,8 @@ pub(crate) fn broker_config(
         ("listeners", format!("PLAINTEXT://127.0.0.1:{}", place.port)),
         ("coordinator.connect", place.coordinator.to_owned()),
         ("http.listen", format!("127.0.0.1:{}", place.http_port)),
+        // Test data often has old timestamps. `log.retention.ms` and `.minutes` rank higher.
+        ("log.retention.hours", "-1".to_owned()),
         // So that a topic outlives any one broker.
         ("default.replication.factor", brokers.min(3).to_string()),
     ];
@@ -126,7 +128,11 @@ mod tests {
             http_port: 4,
             registry_port: None,
         };
-        broker_config(&place, 3, &overrides.iter().map(|it| (*it).to_owned()).collect::<Vec<_>>())
+        broker_config(
+            &place,
+            3,
+            &overrides.iter().map(|text| (*text).to_owned()).collect::<Vec<_>>(),
+        )
     }
 
     #[test]

@@ -8,7 +8,7 @@ use ottla_test_cluster::{ChaosOptions, TestAddresses, TestOptions};
 
 use super::{DevArguments, Ready, member_count};
 use crate::commands::console::DevCluster;
-use crate::output::{Output, misuse};
+use crate::output::{Output, misuse, refuse};
 
 #[derive(Args, Debug)]
 pub(super) struct TestArguments {
@@ -28,6 +28,16 @@ pub(super) struct TestArguments {
     /// Limit chaos to the clients whose whole ID matches this regular expression.
     #[arg(long, value_name = "PATTERN", requires = "chaos")]
     chaos_clients: Option<String>,
+}
+
+impl TestArguments {
+    /// clap does not require `--test` beside a flag that conflicts with it, such as `--dir`.
+    pub(super) fn refuse_without_test(&self) -> anyhow::Result<()> {
+        let advice = "it needs --test, which takes no --dir, --bucket, --secure or --demo";
+        refuse("--until-stdin-closes", self.until_stdin_closes, advice)?;
+        refuse("--control-port", self.control_port.is_some(), advice)?;
+        refuse("--chaos", self.chaos.is_some(), advice)
+    }
 }
 
 /// What a test cluster adds to the line that says that it is ready.

@@ -1,5 +1,5 @@
 //! A port that stays a broker's own while the broker is down. Connections to it are then refused,
-//! and the system gives it to nobody else, so that no client reaches another test's cluster.
+//! and the system does not hand it out as a free port, so no client reaches another test's cluster.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};

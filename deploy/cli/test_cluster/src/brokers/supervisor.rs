@@ -125,7 +125,11 @@ impl Supervisor {
     pub(crate) fn addresses(&self) -> DevAddresses {
         let metrics = self.running().filter_map(|broker| broker.http_address);
         DevAddresses {
-            brokers: self.slots.iter().map(|(id, it)| (id.0, it.broker.address.clone())).collect(),
+            brokers: self
+                .slots
+                .iter()
+                .map(|(id, slot)| (id.0, slot.broker.address.clone()))
+                .collect(),
             broker_metrics: metrics.map(|address| format!("http://{address}/metrics")).collect(),
             registry: self.running().find_map(|broker| broker.registry_url.clone()),
             ..DevAddresses::default()
@@ -167,7 +171,8 @@ impl Slot {
         let port = reserve("--port", port_of("broker", id, "--port", options.port)?)?;
         let http_port = reserve("--port", 0)?;
         let registry_port = options.registry_port.filter(|_| id == 1);
-        let registry_port = registry_port.map(|it| reserve("--registry-port", it)).transpose()?;
+        let registry_port =
+            registry_port.map(|port| reserve("--registry-port", port)).transpose()?;
         let place = BrokerPlace {
             id: id.into(),
             dir: &dir.join(format!("broker-{id}")),
@@ -179,6 +184,7 @@ impl Slot {
         let broker = TestBroker {
             id: BrokerId(id.into()),
             address: format!("127.0.0.1:{}", port.number),
+            serves_registry: registry_port.is_some(),
             state: watch::Sender::new(BrokerState::Down),
             parts: Mutex::default(),
         };

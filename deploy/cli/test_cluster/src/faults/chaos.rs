@@ -64,7 +64,8 @@ impl Chaos {
 
     pub(super) fn choose(&self, facts: &RequestFacts) -> Option<Strike> {
         let choices = choices(facts);
-        let is_spared = self.clients.as_ref().is_some_and(|it| !it.is_match(&facts.client_id));
+        let is_spared =
+            self.clients.as_ref().is_some_and(|clients| !clients.is_match(&facts.client_id));
         if choices.is_empty() || is_spared {
             return None;
         }
@@ -83,7 +84,9 @@ impl Chaos {
             }
             match kind {
                 _ if !is_first => {}
-                WriteKind::Unreplicated => return Some(Strike::Discard),
+                WriteKind::Unacknowledged | WriteKind::Unreplicated => {
+                    return Some(Strike::Discard);
+                }
                 _ => return random.choice([Strike::LoseResponse, Strike::TimeOut]),
             }
         }

@@ -80,3 +80,13 @@ pub(super) fn outcome_of(error: ErrorCode) -> ForcedOutcome {
         _ => ForcedOutcome::Refuse(error),
     }
 }
+
+/// Whether the other topics of the request can succeed. A coordinator refuses a commit as a whole.
+pub(super) fn is_per_topic(api: ApiKey, error: ErrorCode) -> bool {
+    use ErrorCode::{OffsetMetadataTooLarge, TopicAuthorizationFailed, UnknownTopicOrPartition};
+    matches!(api, ApiKey::Produce | ApiKey::Fetch)
+        || matches!(
+            error,
+            OffsetMetadataTooLarge | TopicAuthorizationFailed | UnknownTopicOrPartition
+        )
+}

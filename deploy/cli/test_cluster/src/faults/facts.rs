@@ -1,5 +1,6 @@
 //! What rules and chaos need to know of a request: its client, topics and groups.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_broker::handlers::interception::ClientRequest;
@@ -57,7 +58,9 @@ pub(super) const APIS_WITH_GROUPS: [ApiKey; 14] = [
 /// What a Produce request is safe from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum WriteKind {
-    /// `acks=0` or `acks=1`.
+    /// `acks=0`.
+    Unacknowledged,
+    /// `acks=1`.
     Unreplicated,
     /// `acks=all` without idempotence.
     Replicated,
@@ -74,6 +77,8 @@ pub(crate) struct RequestFacts {
     /// Of Produce and Fetch, the partitions that this broker leads.
     pub led: Vec<TopicPartition>,
     pub write: Option<WriteKind>,
+    /// Whether a Fetch finds records at once.
+    pub finds_records: bool,
     /// The member that commits offsets.
     pub member: Option<String>,
     pub joins_group: bool,
@@ -89,6 +94,7 @@ impl RequestFacts {
             groups: Vec::new(),
             led: Vec::new(),
             write: None,
+            finds_records: false,
             member: None,
             joins_group: false,
         }
@@ -108,10 +114,7 @@ impl RequestFacts {
         let named = |name: &str, id| name_of(image, name, id);
         self.topics = match self.api {
             ApiKey::Produce => self.read_write(request.parts(), image, &decode(request)?),
-            ApiKey::Fetch => {
-                let partitions = fetched(request.parts(), image, &decode(request)?);
-                self.note_partitions(request.parts(), partitions)
-            }
+            ApiKey::Fetch => self.read_fetch(request.parts(), image, &decode(request)?),
             ApiKey::ListOffsets => {
                 let topics = decode::<ListOffsetsRequest>(request)?.topics;
                 topics.iter().map(|topic| topic.name.as_str().into()).collect()
@@ -120,18 +123,26 @@ impl RequestFacts {
                 let topics = decode::<MetadataRequest>(request)?.topics?;
                 let topics = topics.iter();
                 topics
-                    .filter_map(|it| named(it.name.as_deref().unwrap_or(""), it.topic_id))
+                    .filter_map(|topic| named(topic.name.as_deref().unwrap_or(""), topic.topic_id))
                     .collect()
             }
             ApiKey::OffsetCommit => {
                 let commit = decode::<OffsetCommitRequest>(request)?;
                 self.note_commit(&commit.group_id, &commit.member_id);
-                commit.topics.iter().filter_map(|it| named(&it.name, it.topic_id)).collect()
+                commit
+                    .topics
+                    .iter()
+                    .filter_map(|topic| named(&topic.name, topic.topic_id))
+                    .collect()
             }
             ApiKey::TxnOffsetCommit => {
                 let commit = decode::<TxnOffsetCommitRequest>(request)?;
                 self.note_commit(&commit.group_id, &commit.member_id);
-                commit.topics.iter().filter_map(|it| named(&it.name, it.topic_id)).collect()
+                commit
+                    .topics
+                    .iter()
+                    .filter_map(|topic| named(&topic.name, topic.topic_id))
+                    .collect()
             }
             ApiKey::CreateTopics => {
                 let topics = decode::<CreateTopicsRequest>(request)?.topics;
@@ -150,11 +161,16 @@ impl RequestFacts {
         let groups = match self.api {
             ApiKey::OffsetFetch => {
                 let fetch = decode::<OffsetFetchRequest>(request)?;
-                fetch.groups.into_iter().map(|it| it.group_id).chain([fetch.group_id]).collect()
+                fetch
+                    .groups
+                    .into_iter()
+                    .map(|group| group.group_id)
+                    .chain([fetch.group_id])
+                    .collect()
             }
             ApiKey::FindCoordinator => {
                 let find =
-                    decode::<FindCoordinatorRequest>(request).filter(|it| it.key_type == 0)?;
+                    decode::<FindCoordinatorRequest>(request).filter(|find| find.key_type == 0)?;
                 find.coordinator_keys.into_iter().chain([find.key]).collect()
             }
             ApiKey::JoinGroup => {
@@ -204,10 +220,26 @@ impl RequestFacts {
         }
         self.write = Some(match produce.acks {
             _ if is_idempotent => WriteKind::Idempotent,
-            0 | 1 => WriteKind::Unreplicated,
+            0 => WriteKind::Unacknowledged,
+            1 => WriteKind::Unreplicated,
             _ => WriteKind::Replicated,
         });
         self.note_partitions(parts, partitions)
+    }
+
+    /// Returns the topics.
+    fn read_fetch(
+        &mut self,
+        parts: &Parts,
+        image: &MetadataImage,
+        fetch: &FetchRequest,
+    ) -> Vec<Arc<str>> {
+        let offsets = fetch_offsets(parts, image, fetch);
+        self.finds_records = offsets.iter().any(|(name, offset)| {
+            let partition = parts.replicas.partition(&name.topic, name.partition);
+            partition.is_ok_and(|partition| partition.log().last_stable_offset() > *offset)
+        });
+        self.note_partitions(parts, offsets.into_keys().collect())
     }
 
     /// Returns the topics.
@@ -217,7 +249,10 @@ impl RequestFacts {
         let mut topics: Vec<_> = all.iter().map(|name| name.topic.clone()).collect();
         topics.dedup();
         let is_led = |name: &TopicPartition| {
-            parts.replicas.partition(&name.topic, name.partition).is_ok_and(|it| it.is_leader())
+            parts
+                .replicas
+                .partition(&name.topic, name.partition)
+                .is_ok_and(|replica| replica.is_leader())
         };
         self.led = all.into_iter().filter(is_led).collect();
         topics
@@ -238,28 +273,35 @@ fn name_of(image: &MetadataImage, name: &str, id: TopicId) -> Option<Arc<str>> {
     if name.is_empty() { Some(image.topic_by_id(id)?.name.clone()) } else { Some(name.into()) }
 }
 
-/// An incremental fetch names only what has changed in its session.
-fn fetched(parts: &Parts, image: &MetadataImage, fetch: &FetchRequest) -> Vec<TopicPartition> {
-    let mut partitions = Vec::new();
+/// The offset of each partition. An incremental fetch names only what has changed in its session.
+fn fetch_offsets(
+    parts: &Parts,
+    image: &MetadataImage,
+    fetch: &FetchRequest,
+) -> BTreeMap<TopicPartition, i64> {
+    let mut offsets = BTreeMap::new();
     if fetch.session_epoch > 0 {
-        for (topic, number) in parts.fetch_sessions.partitions_of(fetch.session_id) {
-            let name = match topic {
+        for wanted in parts.fetch_sessions.partitions_of(fetch.session_id) {
+            let name = match wanted.key.0 {
                 TopicKey::Name(name) => Some(name),
                 TopicKey::Id(id) => name_of(image, "", id),
             };
-            partitions.extend(name.map(|name| TopicPartition::new(name, number)));
+            let name = name.map(|name| TopicPartition::new(name, wanted.key.1));
+            offsets.extend(name.map(|name| (name, wanted.fetch_offset)));
         }
     }
     for topic in &fetch.forgotten_topics_data {
-        let name = name_of(image, &topic.topic, topic.topic_id);
-        partitions.retain(|it| {
-            Some(&it.topic) != name.as_ref() || !topic.partitions.contains(&it.partition)
-        });
+        let Some(name) = name_of(image, &topic.topic, topic.topic_id) else { continue };
+        for number in &topic.partitions {
+            offsets.remove(&TopicPartition::new(name.clone(), *number));
+        }
     }
     for topic in &fetch.topics {
         let Some(name) = name_of(image, &topic.topic, topic.topic_id) else { continue };
-        let numbers = topic.partitions.iter().map(|partition| partition.partition);
-        partitions.extend(numbers.map(|number| TopicPartition::new(name.clone(), number)));
+        for wanted in &topic.partitions {
+            offsets
+                .insert(TopicPartition::new(name.clone(), wanted.partition), wanted.fetch_offset);
+        }
     }
-    partitions
+    offsets
 }

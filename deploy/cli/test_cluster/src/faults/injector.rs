@@ -13,7 +13,7 @@ use ottla_protocol::{ApiKey, ErrorCode};
 
 use super::Faults;
 use super::chaos::Chaos;
-use super::errors::outcome_of;
+use super::errors::{is_per_topic, outcome_of};
 use super::facts::RequestFacts;
 use super::rule_spec::Action;
 use super::rules::{Claim, Ending};
@@ -66,10 +66,11 @@ impl Injector {
 
     async fn inject(&self, request: ClientRequest<'_>) -> Served {
         let facts = RequestFacts::of(&request);
-        if facts.api == ApiKey::Fetch {
-            self.operations.note_fetch(&facts.client_id, &facts.led);
-        } else if facts.joins_group {
-            self.operations.note_join(&facts.client_id);
+        for name in facts.led.iter().filter(|_| facts.api == ApiKey::Fetch) {
+            self.operations.readers.lock().note_fetch(&facts.client_id, request.peer(), name);
+        }
+        for group in facts.groups.iter().filter(|_| facts.joins_group) {
+            self.operations.readers.lock().note_join(&facts.client_id, group);
         }
         if let Some(claim) = self.faults.rules.claim(&facts) {
             return self.follow(claim, request, &facts).await;
@@ -93,8 +94,8 @@ impl Injector {
         match rule.spec.action {
             Action::Error(error) => {
                 claim.hit();
-                let forced = Forced { outcome: outcome_of(error), topic: rule.spec.topic.clone() };
-                request.serve(Some(forced)).await
+                let topic = rule.spec.topic.clone().filter(|_| is_per_topic(facts.api, error));
+                request.serve(Some(Forced { outcome: outcome_of(error), topic })).await
             }
             Action::Delay(delay) => {
                 let reply = self.complete(request).await?;
@@ -146,8 +147,11 @@ impl Injector {
             Strike::Disconnect => return closed(),
             Strike::LoseResponse => return self.complete(request).await.and_then(|_| closed()),
             Strike::EvictAfterCommit => {
-                let reply = self.complete(request).await?;
-                return if self.evict(facts).await { closed() } else { Ok(reply) };
+                let reply = self.complete(request.clone()).await?;
+                if !self.evict(facts).await {
+                    return Ok(reply);
+                }
+                None
             }
             Strike::TimeOut => Some(outcome_of(ErrorCode::RequestTimedOut)),
             Strike::Discard => Some(ForcedOutcome::Discard),
@@ -209,10 +213,16 @@ impl Injector {
     fn restart(&self) -> bool {
         let (operations, id) = (self.operations.clone(), self.broker.id);
         let is_large = operations.brokers.all().count() >= BROKERS_FOR_RESTART_MIN;
-        let Some(turn) = self.disturb().filter(|_| is_large) else { return false };
+        // Applications know only one address of the registry.
+        let may_restart = is_large && !self.broker.serves_registry;
+        let Some(turn) = self.disturb().filter(|_| may_restart) else { return false };
         ottla_common::tasks::spawn(async move {
             let _turn = turn;
-            if let Err(error) = operations.brokers.change(id, Change::Restart).await {
+            let restart = async {
+                operations.brokers.change(id, Change::Restart).await?;
+                operations.until_in_sync(id).await
+            };
+            if let Err(error) = restart.await {
                 tracing::warn!(%error, "chaos cannot restart a broker");
             }
         });

@@ -130,7 +130,7 @@ impl NewRule {
 /// Ignores letter case and separators, which differ among client libraries.
 fn find<T: Copy>(name: &str, known: &[T], name_of: impl Fn(T) -> &'static str) -> Option<T> {
     let plain = |name: &str| name.replace(['_', '-', ' '], "").to_ascii_lowercase();
-    known.iter().copied().find(|it| plain(name_of(*it)) == plain(name))
+    known.iter().copied().find(|choice| plain(name_of(*choice)) == plain(name))
 }
 
 fn list(apis: &[ApiKey]) -> String {
@@ -147,7 +147,10 @@ fn require(what: &str, api: ApiKey, apis: &[ApiKey]) -> Result<(), String> {
 impl RuleSpec {
     pub(super) fn matches(&self, facts: &RequestFacts) -> bool {
         self.api == facts.api
-            && self.topic.as_ref().is_none_or(|topic| facts.topics.iter().any(|it| **it == **topic))
+            && self
+                .topic
+                .as_ref()
+                .is_none_or(|topic| facts.topics.iter().any(|name| **name == **topic))
             && self.group.as_ref().is_none_or(|group| facts.groups.contains(group))
             && self.client_id.as_ref().is_none_or(|client_id| *client_id == facts.client_id)
             && self.broker.is_none_or(|broker| broker == facts.broker)

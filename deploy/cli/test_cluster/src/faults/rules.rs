@@ -41,8 +41,8 @@ pub(crate) struct RuleStatus {
     pub id: usize,
     pub rule: String,
     pub hits: u32,
-    /// Whether it would hit another request.
-    active: bool,
+    /// Whether it was released, discarded, removed or checked.
+    pub ended: bool,
 }
 
 /// A rule's right to one request. Unless it is [used](Claim::hit), it returns to the rule.
@@ -113,8 +113,8 @@ impl Rule {
 
     pub(crate) fn status(&self) -> RuleStatus {
         let progress = *self.progress.borrow();
-        let active = self.is_active(&progress);
-        RuleStatus { id: self.id, rule: self.spec.to_string(), hits: progress.hits, active }
+        let ended = progress.ending.is_some();
+        RuleStatus { id: self.id, rule: self.spec.to_string(), hits: progress.hits, ended }
     }
 
     pub(crate) fn require_hold(&self) -> Result<(), ControlError> {
@@ -140,7 +140,7 @@ impl Claim {
     /// Call it before the client can see the fault, so that a test never reads too few hits.
     pub(super) fn hit(mut self) {
         self.is_used = true;
-        self.rule.progress.send_modify(|it| it.hits = it.hits.saturating_add(1));
+        self.rule.progress.send_modify(|progress| progress.hits = progress.hits.saturating_add(1));
     }
 }
 
@@ -195,7 +195,8 @@ mod tests {
         let claim = rules.claim(&write("a", 1));
         assert!(claim.is_some() && rules.claim(&write("a", 1)).is_none());
         drop(claim);
-        assert_eq!((rule.status().hits, rule.status().active), (0, true));
+        assert_eq!(rule.status().hits, 0);
+        assert!(rules.claim(&write("a", 1)).is_some());
         rule.end(Ending::Release);
         assert!(rules.claim(&write("a", 1)).is_none());
     }

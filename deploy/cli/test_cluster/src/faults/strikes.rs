@@ -16,7 +16,8 @@ pub(crate) enum Strike {
     /// Acknowledges a write that asked for no replication, and drops it.
     Discard,
     Evict,
-    /// Applies a commit, evicts its member, and loses the response. The client's retry fails.
+    /// Applies a commit, evicts its member, and answers as to the retry after a lost response. We
+    /// do that retry ourselves: aiokafka never finishes closing if its last commit is cut off.
     EvictAfterCommit,
     MoveLeader,
     Restart,
@@ -32,25 +33,25 @@ pub(crate) struct StrikeReport {
     pub remedy: &'static str,
 }
 
-/// Joining and leaving groups is never struck: after a lost response there, a group may wait for a
-/// whole session timeout, which no test outlasts.
+/// Other requests are never struck. A fault there duplicates and loses nothing, and costs time: a
+/// lost JoinGroup response can stall a group for a whole session timeout.
 pub(super) fn choices(facts: &RequestFacts) -> &'static [Strike] {
     use Strike::*;
     match facts.api {
         ApiKey::Produce | ApiKey::Fetch if facts.led.is_empty() => &[],
+        ApiKey::Produce if facts.write == Some(WriteKind::Unacknowledged) => {
+            &[Discard, MoveLeader, Restart]
+        }
         ApiKey::Produce if facts.write == Some(WriteKind::Unreplicated) => {
             &[Discard, LoseResponse, Disconnect, MoveLeader, Restart]
         }
         ApiKey::Produce => &[TimeOut, LoseResponse, Disconnect, MoveLeader, Restart],
-        ApiKey::Fetch => &[LoseResponse, Disconnect, MoveLeader, Restart],
+        // The number of an idle consumer's fetches depends on time alone.
+        ApiKey::Fetch if facts.finds_records => &[LoseResponse, Disconnect, MoveLeader, Restart],
         ApiKey::OffsetCommit | ApiKey::TxnOffsetCommit if facts.member.is_some() => {
-            &[Evict, EvictAfterCommit, TimeOut, LoseResponse, Disconnect]
+            &[Evict, EvictAfterCommit]
         }
-        ApiKey::OffsetCommit | ApiKey::TxnOffsetCommit => &[TimeOut, LoseResponse, Disconnect],
-        ApiKey::InitProducerId
-        | ApiKey::AddPartitionsToTxn
-        | ApiKey::AddOffsetsToTxn
-        | ApiKey::EndTxn => &[LoseResponse, Disconnect],
+        ApiKey::InitProducerId | ApiKey::EndTxn => &[LoseResponse, Disconnect],
         _ => &[],
     }
 }
@@ -65,13 +66,16 @@ impl Strike {
             request += &format!(" for {}", facts.topics.join(", ").escape_debug());
         }
         let happened = match self {
-            Self::Disconnect => "closed the connection before applying it".to_owned(),
-            Self::LoseResponse => "applied it, and lost the response".to_owned(),
-            Self::TimeOut => "applied it, and returned REQUEST_TIMED_OUT".to_owned(),
-            Self::Discard => "accepted the records and dropped them, as a failover can".to_owned(),
+            Self::Disconnect => "closed the connection before handling it".to_owned(),
+            Self::LoseResponse => "handled it, and lost the response".to_owned(),
+            Self::TimeOut => "handled it, and returned REQUEST_TIMED_OUT".to_owned(),
+            Self::Discard => {
+                "accepted the records and dropped them, as a leader's crash can".to_owned()
+            }
             Self::Evict => "evicted the member, so that its commit failed".to_owned(),
             Self::EvictAfterCommit => {
-                "applied the commit, evicted the member, and lost the response".to_owned()
+                "handled the commit, evicted the member, and failed it as after a lost response"
+                    .to_owned()
             }
             Self::MoveLeader => format!("moved a leader away from broker {broker}"),
             Self::Restart => format!("restarted broker {broker}"),
@@ -95,6 +99,10 @@ impl Strike {
             (Self::LoseResponse | Self::TimeOut, Some(_)) => {
                 "The client wrote without idempotence, so its retry may be a duplicate. Turn on \
                  idempotence, or make readers drop duplicates."
+            }
+            (Self::Evict | Self::EvictAfterCommit, _) if facts.api == ApiKey::TxnOffsetCommit => {
+                "Abort the transaction, and continue at the committed offsets. With librdkafka, \
+                 flush before sending offsets: its abort hangs while it retries a write."
             }
             (Self::Evict, _) => {
                 "The group receives the uncommitted records again. Make the work idempotent or \

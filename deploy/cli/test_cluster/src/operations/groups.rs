@@ -75,10 +75,12 @@ impl Operations {
         }
         // Without a committed offset, a member may start at the end, which it looks up only now.
         let committed = Lags::of(admin, group).await?.committed;
+        let readers = self.readers.lock();
         let has_no_position = |member: &GroupMember| {
             let mut assigned = member.assignment.iter();
             let name = assigned.find(|name| {
-                !committed.contains_key(name) && !self.has_fetched(&member.client_id, name)
+                !committed.contains_key(name)
+                    && !readers.has_fetched(&member.client_id, group, name)
             })?;
             Some(format!("has assigned {name} to {:?}, which has not fetched it", member.client_id))
         };
@@ -93,7 +95,7 @@ impl Operations {
         let (group, wait) = (&wanted.group, Wait::new(wanted.timeout_ms));
         for topic in &wanted.topics {
             loop {
-                self.settle(topic).await?;
+                self.settle(topic, &wait).await?;
                 let paused = match self.unconsumed(group, topic).await {
                     Ok(None) => break,
                     Ok(Some(state)) => wait.pause(format!("group {group:?} {state}")).await,
@@ -113,7 +115,7 @@ impl Operations {
         let begun = Lags::of(admin, group).await?;
         let others = names.iter().filter(|name| !begun.committed.contains_key(name));
         let others =
-            Lags::between(admin, others.map(|it| (it.clone(), 0)).collect::<Offsets>()).await;
+            Lags::between(admin, others.map(|name| (name.clone(), 0)).collect::<Offsets>()).await;
         let mut behind = Vec::new();
         for name in &names {
             match begun.lag(name).or_else(|| others.lag(name)) {
@@ -130,13 +132,19 @@ impl Operations {
         let (ControlError::TimedOut(text), Ok(admin)) = (&error, self.admin().await) else {
             return error;
         };
+        let described = admin.describe_group(group).await;
+        if described.is_err_and(|error| error.code() == Some(ErrorCode::GroupIdNotFound)) {
+            let hint = "No consumer has joined this group, or committed offsets for it.";
+            return ControlError::TimedOut(format!("{text}\n{hint}"));
+        }
         let options = WhyOptions {
             patience: Duration::from_secs(1),
             watch: Duration::from_millis(500),
             ..WhyOptions::default()
         };
         let answer = why::explain(admin, &Subject::Group(group.to_owned()), &options).await;
-        if answer.verdict == Verdict::NothingWrong {
+        // Where it cannot tell, its advice is about permissions and other clusters.
+        if answer.verdict != Verdict::Problem {
             return error;
         }
         let finding = answer.finding;

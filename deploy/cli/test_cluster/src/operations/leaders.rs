@@ -90,7 +90,8 @@ impl Operations {
     /// Waits until the other brokers know that a broker is gone, and have taken over from it.
     pub(crate) async fn until_replaced(&self, id: BrokerId) -> Result<(), ControlError> {
         let is_gone = |image: &MetadataImage| {
-            !image.brokers.contains_key(&id) && partitions(image).all(|it| it.leader != Some(id))
+            !image.brokers.contains_key(&id)
+                && partitions(image).all(|state| state.leader != Some(id))
         };
         let wait = Wait::new(TimeoutMs::default());
         while !self.brokers.all_show(is_gone) {

@@ -1,11 +1,13 @@
 //! Writes records for the application to read, and reads all that it has written.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
+use ottla_broker::replication::partition::Partition;
 use ottla_client::admin::{NewTopic, TransactionFilter};
 use ottla_client::cluster::{EARLIEST_TIMESTAMP, Isolation, LATEST_TIMESTAMP};
 use ottla_client::consumer::single_fetch;
@@ -28,8 +30,8 @@ pub(crate) const RECORDS_BYTES_MAX: usize = 64 << 20;
 /// What a record counts towards that, besides its key, value and headers.
 const RECORD_OVERHEAD_BYTES: usize = 64;
 
-/// Without enough in-sync replicas, records stay uncommitted for as long as the test likes.
-const COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long one look waits for replication, which takes a millisecond or needs another broker.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(1);
 
 const FETCH_BYTES: i32 = 4 << 20;
 
@@ -143,6 +145,12 @@ impl Reading {
 impl Operations {
     /// Creates the topic if it is missing. Returns once all in-sync replicas have the records.
     pub(crate) async fn produce(&self, wanted: Produce) -> Result<Vec<Written>, ControlError> {
+        if wanted.records.is_empty() {
+            return Err(ControlError::Invalid("give at least one record".to_owned()));
+        }
+        if wanted.records.iter().any(|record| record.timestamp_ms.is_some_and(|ms| ms < 0)) {
+            return Err(ControlError::Invalid("timestamp_ms must not be negative".to_owned()));
+        }
         let cluster = self.admin().await?.cluster();
         if let Err(ClientError::UnknownTopic { .. }) = self.partitions(&wanted.topic).await {
             ottla_operations::topics::ensure(cluster, &NewTopic::new(&wanted.topic, -1, -1))
@@ -192,7 +200,7 @@ impl Operations {
             if uncommitted { Isolation::ReadUncommitted } else { Isolation::ReadCommitted };
         let (wait, mut reading) = (Wait::new(timeout_ms), Reading::default());
         loop {
-            self.settle(&topic).await?;
+            self.settle(&topic, &wait).await?;
             match self.read_on(&topic, isolation, &mut reading).await {
                 // More likely a typing error than an empty topic.
                 Err(error @ ClientError::UnknownTopic { .. }) if at_least == 0 => {
@@ -219,31 +227,44 @@ impl Operations {
 
     /// Waits until consumers can see what producers were told is written. An `acks=1` write is
     /// acknowledged before it is replicated, and a transaction before it has its markers.
-    pub(super) async fn settle(&self, topic: &str) -> Result<(), ControlError> {
-        let wait = Wait::new(TimeoutMs::default());
-        let mut led: Vec<_> =
-            self.brokers.serving().iter().flat_map(|it| it.replicas.all()).collect();
-        led.retain(|partition| {
-            &*partition.topic_partition().topic == topic && partition.is_leader()
-        });
-        let (deadline, mut has_open_transaction) = (Instant::now() + COMMIT_TIMEOUT, false);
-        for partition in led {
-            let unflushed = partition.uncommitted_end().map(|end| end.offset);
-            let end = unflushed.unwrap_or_else(|| partition.log().log_end_offset());
-            // After an error, readers find the new leader, or get the error themselves.
-            let _ = partition.committed(end, partition.leader_epoch(), deadline).await;
-            has_open_transaction |= partition.log().last_stable_offset() < end;
+    pub(super) async fn settle(&self, topic: &str, wait: &Wait) -> Result<(), ControlError> {
+        while let Some(name) = self.unreplicated(topic).await {
+            wait.pause(format!("{name} has records that too few replicas have")).await?;
         }
+        let is_stable = |partition: &Arc<Partition>| {
+            partition.log().last_stable_offset() >= partition.high_watermark()
+        };
         let states = ["PrepareCommit", "PrepareAbort"].map(str::to_owned).to_vec();
         let filter = TransactionFilter { states, ..TransactionFilter::default() };
-        while has_open_transaction {
+        // Not the caller's limit, which may be 0: this takes no action of the application.
+        let wait = Wait::new(TimeoutMs::default());
+        while !self.leaders_of(topic).iter().all(is_stable) {
             match self.admin().await?.list_transactions(&filter).await {
-                Ok(ending) if ending.is_empty() => has_open_transaction = false,
+                Ok(ending) if ending.is_empty() => break,
                 Ok(_) => wait.pause("a transaction that has ended still lacks its markers").await?,
                 Err(error) => wait.pause_after(error).await?,
             }
         }
         Ok(())
+    }
+
+    fn leaders_of(&self, topic: &str) -> Vec<Arc<Partition>> {
+        let replicas = self.brokers.serving().into_iter().flat_map(|parts| parts.replicas.all());
+        let of_topic = replicas.filter(|replica| &*replica.topic_partition().topic == topic);
+        of_topic.filter(|replica| replica.is_leader()).collect()
+    }
+
+    /// A partition whose present records are not committed soon, if there is one.
+    async fn unreplicated(&self, topic: &str) -> Option<TopicPartition> {
+        let deadline = Instant::now() + COMMIT_TIMEOUT;
+        for partition in self.leaders_of(topic) {
+            let unflushed = partition.uncommitted_end().map(|end| end.offset);
+            let end = unflushed.unwrap_or_else(|| partition.log().log_end_offset());
+            if partition.committed(end, partition.leader_epoch(), deadline).await.is_err() {
+                return Some(partition.topic_partition().clone());
+            }
+        }
+        None
     }
 
     /// Reads up to the present end of each partition, or until `reading` is full.
@@ -254,7 +275,7 @@ impl Operations {
         reading: &mut Reading,
     ) -> Result<(), ClientError> {
         let (admin, names) = (self.admin().await?, self.partitions(topic).await?);
-        let at = |timestamp| names.iter().map(|it| (it.clone(), timestamp)).collect::<Vec<_>>();
+        let at = |timestamp| names.iter().map(|name| (name.clone(), timestamp)).collect::<Vec<_>>();
         for (name, start) in admin.list_offsets(&at(EARLIEST_TIMESTAMP), isolation).await {
             let position = reading.positions.entry(name).or_default();
             *position = start?.offset.map_or(*position, |start| start.max(*position));

@@ -71,5 +71,7 @@ impl Operations {
 }
 
 fn has_leaders(image: &MetadataImage, topic: &str) -> bool {
-    image.topic(topic).is_some_and(|topic| topic.partitions.iter().all(|it| it.leader.is_some()))
+    image
+        .topic(topic)
+        .is_some_and(|topic| topic.partitions.iter().all(|state| state.leader.is_some()))
 }

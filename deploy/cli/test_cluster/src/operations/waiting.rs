@@ -39,8 +39,8 @@ impl Wait {
     pub(crate) async fn pause(&self, state: impl Display + Send) -> Result<(), ControlError> {
         let waited = self.began.elapsed();
         if waited >= self.timeout {
-            let seconds = self.timeout.as_secs_f64();
-            return Err(ControlError::TimedOut(format!("after {seconds} s, {state}")));
+            let seconds = waited.as_secs_f64();
+            return Err(ControlError::TimedOut(format!("after {seconds:.1} s, {state}")));
         }
         tokio::time::sleep((waited / 10).clamp(INTERVAL_MIN, INTERVAL_MAX)).await;
         Ok(())
