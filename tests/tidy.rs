@@ -3,6 +3,8 @@
 //!
 //! A violation is reported as `file:line: what is wrong`.
 
+#[path = "tidy/faults.rs"]
+mod faults;
 #[path = "tidy/large_types.rs"]
 mod large_types;
 #[path = "tidy/orders.rs"]
@@ -70,6 +72,7 @@ const TYPE_FOLDERS: &[&str] = &[
     "broker/src/",
     "deploy/cli/records/src/",
     "deploy/cli/src/",
+    "deploy/cli/test_cluster/src/",
     "deploy/console/src/",
     "tests/harness/",
     "tests/simulation/",

@@ -45,6 +45,7 @@ measure coordinators ./compare_zookeeper.py --coordinator "$binaries/ottla-coord
 measure adoption ./adoption.py "${ottla[@]}"
 measure schemas ./schemas.py "${ottla[@]}" --rounds 3 --batches 10000
 measure console ./console.py "$binaries/ottla"
+measure test-clusters ./first_transaction.py "${ottla[@]}"
 measure bucket ./bucket.py "$binaries/ottla" --only cold restore requests
 measure mirror ./mirror.py --binaries "$binaries" --records 1500000 --parts throughput promote
 measure search ./search.py "${ottla[@]}"

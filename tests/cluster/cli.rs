@@ -14,3 +14,4 @@ mod schemas;
 mod scripts;
 mod secure;
 mod servers;
+mod test_cluster;

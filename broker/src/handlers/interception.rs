@@ -40,6 +40,11 @@ impl<'a> ClientRequest<'a> {
         self.connection.peer
     }
 
+    /// The name of the client's library, if it has given one.
+    pub fn software(&self) -> Option<&'a str> {
+        self.connection.client_software.get().map(|software| software.name.as_str())
+    }
+
     /// Passes the request to its handler, with the metadata as it is now.
     // Boxed, so that the handlers' dispatch is compiled only in this crate.
     #[inline(never)]

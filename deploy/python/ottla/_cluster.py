@@ -178,7 +178,11 @@ class Cluster:
         """By default, a topic has one partition and three replicas."""
         __tracebackhide__ = True
         self._process.call(
-            "create_topics", topics=names(topics), partitions=partitions, replication_factor=replication_factor, config=dict(config or {})
+            "create_topics",
+            topics=names(topics),
+            partitions=partitions,
+            replication_factor=replication_factor,
+            config=dict(config or {}),
         )
 
     def produce(
@@ -253,7 +257,9 @@ class Cluster:
         __tracebackhide__ = True
         delay_ms = None if delay is None else milliseconds(delay)
         selection = {"topic": topic, "group": group, "client_id": client_id, "broker": id_of(broker)}
-        rule = self._process.call("add_fault", api=api, action=action, error=error, delay_ms=delay_ms, skip=skip, times=times, **selection)
+        rule = self._process.call(
+            "add_fault", api=api, action=action, error=error, delay_ms=delay_ms, skip=skip, times=times, **selection
+        )
         return Rule(self._process, rule["id"], rule["rule"])
 
     def check_faults(self) -> None:

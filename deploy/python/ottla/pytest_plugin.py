@@ -141,8 +141,8 @@ def pytest_runtest_call(item: pytest.Item) -> Generator[None, Any, None]:
 
 def add_section(report: pytest.TestReport, title: str, text: str) -> None:
     """Adds to the failure itself, which every form of report shows, unlike captured output."""
-    if hasattr(report.longrepr, "addsection"):
-        report.longrepr.addsection(title, text)  # type: ignore[union-attr]
+    if add := getattr(report.longrepr, "addsection", None):
+        add(title, text)
     else:
         report.longrepr = f"{report.longrepr}\n\n{title}:\n{text}"
 

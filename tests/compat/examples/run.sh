@@ -19,7 +19,6 @@ trap 'rm -rf "$said"' EXIT
 printed_as_expected() { # EXAMPLE
     case $1 in
     flink-gateway) ;; # gateway.py has checked it.
-    pytest) grep '^2 passed' "$said/out" ;;
     junit) grep 'Tests run: 1, Failures: 0, Errors: 0, Skipped: 0$' "$said/out" ;;
     *) diff "$1/expected.txt" "$said/out" ;;
     esac >"$said/difference"

@@ -3,9 +3,11 @@
 import asyncio
 import socket
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from threading import Event
 
 import aiokafka
+import kafka
 import pytest
 from confluent_kafka import ShareConsumer
 from confluent_kafka.admin import AdminClient
@@ -113,7 +115,8 @@ def test_a_share_group_is_waited_for_and_evicted(ottla: Cluster) -> None:
 
 def test_no_acknowledged_record_is_lost_while_brokers_end_and_leaders_move(ottla: Cluster) -> None:
     ottla.create_topics("orders")
-    writer, stop, sent = Writer(ottla, enable_idempotence=True, retry_backoff_ms=5, reconnect_backoff_max_ms=100), Event(), []
+    writer, stop = Writer(ottla, enable_idempotence=True, retry_backoff_ms=5, reconnect_backoff_max_ms=100), Event()
+    sent: list[bytes] = []
 
     def write() -> None:
         while not stop.is_set():
@@ -222,3 +225,13 @@ def test_a_consumer_that_commits_as_it_closes_ends_under_chaos(ottla: Cluster) -
     for _ in range(2):
         asyncio.run(asyncio.wait_for(read_one(), TIMEOUT_S))
     assert [fault.kind for fault in ottla.chaos_faults() if fault.api == "OffsetCommit"] == ["evict", "evict_after_commit"]
+
+
+def test_kafka_python_reads_from_its_first_generation(ottla: Cluster) -> None:
+    """It can hang in a second join, which it needs if the first has ended before it knows its topics."""
+    ottla.produce("orders", b"a")
+    syncs = ottla.fault("SyncGroup", "delay", delay=0, times=None)
+    config = {"bootstrap_servers": ottla.bootstrap_servers, "group_id": "billing", "auto_offset_reset": "earliest"}
+    with closing(kafka.KafkaConsumer("orders", **config)) as consumer:
+        until(lambda: consumer.poll(timeout_ms=50))
+        assert syncs.hits == 1

@@ -101,28 +101,11 @@ impl LogManager {
 
     /// Flushes and closes all logs, marks the directories as cleanly closed and unlocks them.
     pub fn close(&self, broker_epoch: i64) {
-        self.release(|| self.close_logs(broker_epoch));
-    }
-
-    /// Stops the threads and unlocks the directories, but closes no log: the next start recovers
-    /// them as after a crash.
-    pub fn abandon(&self) {
-        self.release(|| ());
-    }
-
-    fn release(&self, before_unlocking: impl FnOnce()) {
         let _changing = self.changing.lock();
         if let Some(cleaner) = self.cleaner.lock().take() {
             cleaner.stop();
         }
         self.flusher.stop();
-        before_unlocking();
-        for dir in &self.dirs {
-            dir.unlock();
-        }
-    }
-
-    fn close_logs(&self, broker_epoch: i64) {
         for dir in self.dirs.iter().filter(|dir| dir.check_online().is_ok()) {
             dir.reserve().release_if_needed();
             if let Err(error) = dir.journal().close() {
@@ -161,6 +144,18 @@ impl LogManager {
             }
             dir.settle_trash();
         }
+        self.dirs.iter().for_each(|dir| dir.unlock());
+    }
+
+    /// Stops the threads and unlocks the directories, but closes no log: the next start recovers
+    /// them as after a crash.
+    pub fn abandon(&self) {
+        let _changing = self.changing.lock();
+        if let Some(cleaner) = self.cleaner.lock().take() {
+            cleaner.stop();
+        }
+        self.flusher.stop();
+        self.dirs.iter().for_each(|dir| dir.unlock());
     }
 }
 

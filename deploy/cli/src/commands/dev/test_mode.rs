@@ -12,8 +12,9 @@ use crate::output::{Output, misuse, refuse};
 
 #[derive(Args, Debug)]
 pub(super) struct TestArguments {
-    /// Run a throwaway cluster for an application's tests: three brokers on free ports, short
-    /// timers, temporary data, and a control port for records and faults. Prints one line of JSON.
+    /// Run a throwaway cluster for an application's tests: temporary data, short timers, and a
+    /// control port for records and faults. Its defaults are three brokers and free ports. It
+    /// prints one line of JSON.
     #[arg(long, conflicts_with_all = ["dir", "bucket", "restore", "secure", "demo"])]
     pub test: bool,
     /// With --test, end when standard input closes, as it does when the parent process dies.

@@ -2,6 +2,7 @@
 //! keeps a frozen or killed broker from answering.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use ottla_broker::handlers::interception::{
@@ -27,6 +28,11 @@ const OWN_CLIENTS: [&str; 3] = [CONTROL_CLIENT_ID, CONSOLE_CLIENT_ID, "ottla-cli
 
 /// With fewer, a restart would leave the internal topics without enough in-sync replicas.
 const BROKERS_FOR_RESTART_MIN: usize = 3;
+
+/// kafka-python asks for its topics 100 ms after it starts, and joins again if it has joined before
+/// that. If a `poll` times out during that second join, it never takes up its partitions. Real
+/// clusters hide this behind their initial rebalance delay.
+const KAFKA_PYTHON_JOIN_DELAY: Duration = Duration::from_millis(200);
 
 type Served = Result<Reply, Close>;
 
@@ -71,6 +77,9 @@ impl Injector {
         }
         for group in facts.groups.iter().filter(|_| facts.joins_group) {
             self.operations.readers.lock().note_join(&facts.client_id, group);
+        }
+        if facts.joins_group && request.software() == Some("kafka-python") {
+            tokio::time::sleep(KAFKA_PYTHON_JOIN_DELAY).await;
         }
         if let Some(claim) = self.faults.rules.claim(&facts) {
             return self.follow(claim, request, &facts).await;
