@@ -122,7 +122,7 @@ mod tests {
     fn config(overrides: &[&str]) -> anyhow::Result<BrokerConfig> {
         let place = BrokerPlace {
             id: 2,
-            dir: Path::new("data"),
+            dir: Path::new("/data"),
             coordinator: "127.0.0.1:1,127.0.0.1:2",
             port: 3,
             http_port: 4,
