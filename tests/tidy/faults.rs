@@ -29,7 +29,10 @@ const CONFINED: [(&str, &[&str]); 8] = [
 
 /// What the test cluster must not call: it would learn of directories or clusters that last.
 const NOT_IN_TEST_CLUSTER: [&str; 4] =
-    ["add_environment(", "add_file(", "Variables::", "env::vars"];
+    ["add_environment(", "add_file(", "Variables::", "env::var"];
+
+/// Where it reads its one variable, `TMPDIR`.
+const TMPDIR: &str = "letis_named=std::env::var_os(";
 
 fn dense(source: &Source) -> String {
     source.product.split_whitespace().collect()
@@ -60,6 +63,11 @@ fn only_the_test_cluster_gives_a_broker_an_interceptor() {
     if !starts.is_some_and(|starts| !starts.is_empty() && starts.iter().all(has_none)) {
         problems.push("broker/src/broker.rs: Broker::start must pass no interceptor".to_owned());
     }
+    for step in ["Self::try_start(", "Self::start_with("] {
+        if broker.is_none_or(|(_, code)| code.matches(step).count() != 1) {
+            problems.push(format!("broker/src/broker.rs: only start_on may lead to {step}"));
+        }
+    }
     report(problems);
 }
 
@@ -75,7 +83,7 @@ fn only_the_command_line_links_the_test_cluster() {
 fn the_test_cluster_takes_no_config_from_files_or_variables() {
     let mut problems = Vec::new();
     for source in product().filter(|source| source.path.starts_with(TEST_CLUSTER)) {
-        let code = dense(source);
+        let code = dense(source).replace(TMPDIR, "");
         for pattern in NOT_IN_TEST_CLUSTER.iter().filter(|pattern| code.contains(**pattern)) {
             problems.push(format!("{}: {pattern:?} could lead to lasting data", source.path));
         }

@@ -263,7 +263,7 @@ class Cluster:
         return Rule(self._process, rule["id"], rule["rule"])
 
     def check_faults(self) -> None:
-        """Ends all rules, and fails if one that was added since the last check never fired."""
+        """Ends a test: ends all rules, and makes chaos start over. Fails if a rule added since the last check never fired."""
         __tracebackhide__ = True
         self._process.call("check_faults")
 

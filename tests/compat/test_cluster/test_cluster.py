@@ -90,6 +90,22 @@ def test_an_assigned_group_that_starts_at_the_end_gets_the_next_record(ottla: Cl
         assert ottla.evict("billing") == 1
 
 
+def test_a_group_is_not_assigned_while_a_member_looks_for_its_position_after_a_rebalance(ottla: Cluster) -> None:
+    ottla.create_topics("orders", partitions=2)
+    config = {"auto_offset_reset": "latest", "heartbeat_interval_ms": 100}
+    with reader(ottla, "orders", client_id="first", **config) as first:
+        fetches = ottla.fault("Fetch", "delay", delay=0, client_id="first", times=None)
+        until(lambda: first.poll(0) is None and fetches.hits > 10)
+        held = ottla.fault("ListOffsets", "hold", client_id="first", times=None)
+        with reader(ottla, "orders", client_id="second", **config) as second:
+            fetches = ottla.fault("Fetch", "delay", delay=0, client_id="second")
+            until(lambda: first.poll(0) is None and second.poll(0) is None and held.hits and fetches.hits)
+            with pytest.raises(WaitTimeoutError, match='to "first", which has not fetched it'):
+                ottla.wait_assigned("billing", members=2, timeout=0)
+            held.release()
+            ottla.wait_assigned("billing", members=2)
+
+
 def test_a_share_group_is_waited_for_and_evicted(ottla: Cluster) -> None:
     ottla.create_topics("jobs")
     stop = Event()

@@ -104,6 +104,20 @@ def test_exempt(ottla):
     assert "2 failed, 2 passed in" in output
 
 
+def test_chaos_strikes_the_first_write_of_each_test_on_a_shared_cluster(tmp_path: Path) -> None:
+    tests = """
+import pytest
+from confluent_kafka import Producer
+@pytest.mark.parametrize("value", "abcdef")
+def test_it(ottla_session, value):
+    producer = Producer({"bootstrap.servers": ottla_session.bootstrap_servers})
+    producer.produce("orders", value)
+    producer.flush(60)
+    assert [record.value for record in ottla_session.records("orders")].count(value.encode()) == 1
+"""
+    assert "6 failed in" in run(tmp_path, tests, "--ottla-chaos-seed=3")
+
+
 def test_chaos_that_reaches_no_test_says_so(tmp_path: Path) -> None:
     assert "Ottla chaos: no faults, since no test ran on" in run(tmp_path, "def test_it(): pass", "--ottla-chaos")
     assert "needs --ottla-chaos" in run(tmp_path, "def test_it(): pass", "--ottla-chaos-clients=app")

@@ -171,10 +171,10 @@ impl Control {
     }
 
     fn status(&self) -> Value {
-        let brokers = self.operations.brokers.all();
-        let brokers =
-            brokers.map(|broker| {
-json!({ "id": broker.id.0, "address": broker.address, "state": broker.state() })});
+        let brokers = self.operations.brokers.all().map(|broker| {
+            let (id, state) = (broker.id.0, broker.state());
+            json!({ "id": id, "address": broker.address, "state": state })
+        });
         json!({
             "brokers": brokers.collect::<Vec<_>>(),
             "rules": self.faults.rules.statuses(),
@@ -236,6 +236,7 @@ json!({ "id": broker.id.0, "address": broker.address, "state": broker.state() })
 
     /// Ends a test: one whose rule never fired has not tested what it says.
     fn check_faults(&self) -> Result<(), ControlError> {
+        self.faults.chaos.iter().for_each(Chaos::start_over);
         let idle = self.faults.rules.end_all().into_iter().filter(|status| status.hits == 0);
         let idle: Vec<_> =
             idle.map(|status| format!("the rule ({}) never fired", status.rule)).collect();

@@ -116,6 +116,13 @@ impl Chaos {
         history.count += 1;
     }
 
+    /// Makes the next requests the first ones again, for the next test on the same cluster.
+    pub(crate) fn start_over(&self) {
+        let mut history = self.history.lock();
+        let strikes = std::mem::take(&mut history.strikes);
+        *history = History { strikes, count: history.count, ..History::default() };
+    }
+
     pub(crate) fn status(&self) -> ChaosStatus {
         let history = self.history.lock();
         let faults = history.strikes.iter().cloned().collect();

@@ -75,7 +75,9 @@ impl Injector {
         for name in facts.led.iter().filter(|_| facts.api == ApiKey::Fetch) {
             self.operations.readers.lock().note_fetch(&facts.client_id, request.peer(), name);
         }
-        for group in facts.groups.iter().filter(|_| facts.joins_group) {
+        // After a rebalance, a classic member looks up its positions again.
+        let starts_over = facts.joins_group || facts.api == ApiKey::SyncGroup;
+        for group in facts.groups.iter().filter(|_| starts_over) {
             self.operations.readers.lock().note_join(&facts.client_id, group);
         }
         if facts.joins_group && request.software() == Some("kafka-python") {
