@@ -28,8 +28,7 @@ const CONFINED: [(&str, &[&str]); 8] = [
 ];
 
 /// What the test cluster must not call: it would learn of directories or clusters that last.
-const NOT_IN_TEST_CLUSTER: [&str; 4] =
-    ["add_environment(", "add_file(", "Variables::", "env::var"];
+const NOT_IN_TEST_CLUSTER: [&str; 4] = ["add_environment(", "add_file(", "Variables::", "env::var"];
 
 /// Where it reads its one variable, `TMPDIR`.
 const TMPDIR: &str = "letis_named=std::env::var_os(";
