@@ -243,11 +243,10 @@ def test_a_consumer_that_commits_as_it_closes_ends_under_chaos(ottla: Cluster) -
     assert [fault.kind for fault in ottla.chaos_faults() if fault.api == "OffsetCommit"] == ["evict", "evict_after_commit"]
 
 
-def test_kafka_python_reads_from_its_first_generation(ottla: Cluster) -> None:
-    """It can hang in a second join, which it needs if the first has ended before it knows its topics."""
+def test_kafka_python_knows_its_topics_when_it_has_joined(ottla: Cluster, caplog: pytest.LogCaptureFixture) -> None:
+    """Otherwise it assigns nothing, and can hang in the join that follows."""
     ottla.produce("orders", b"a")
-    syncs = ottla.fault("SyncGroup", "delay", delay=0, times=None)
     config = {"bootstrap_servers": ottla.bootstrap_servers, "group_id": "billing", "auto_offset_reset": "earliest"}
     with closing(kafka.KafkaConsumer("orders", **config)) as consumer:
         until(lambda: consumer.poll(timeout_ms=50))
-        assert syncs.hits == 1
+    assert "No partition metadata" not in caplog.text

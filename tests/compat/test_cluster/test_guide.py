@@ -44,5 +44,6 @@ def test_chaos_fails_the_first_test_with_the_printed_report(project: Path) -> No
 def test_the_shell_example_prints_what_its_comment_says(tmp_path: Path) -> None:
     (script,) = blocks("bash")
     (expected,) = re.findall(r" # (.*)", script)
-    finished = run(tmp_path, "bash", "-e", "-o", "pipefail", "-c", script)
+    (tmp_path / "example.sh").write_text(script)
+    finished = run(tmp_path, "bash", "-e", "-o", "pipefail", "example.sh")
     assert finished.returncode == 0 and f"{expected}\n" in finished.stdout, finished.stdout
