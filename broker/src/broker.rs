@@ -164,7 +164,7 @@ impl Broker {
         // Bind.
         let mut listeners = listeners::bind(&config).await?;
         let addresses: BTreeMap<String, SocketAddr> =
-            listeners.iter().map(|bound| (bound.name.clone(), bound.address)).collect();
+            listeners.iter().map(|bound| (bound.name.clone(), bound.sockets.address())).collect();
         let mut registry = RegistryPort::bind(&config).await?;
 
         if let Some(problem) = kerberos::problems(&config).await.into_iter().next() {

@@ -12,8 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_common::kafka_client::{ClientError, Connection};
-use ottla_common::types::BrokerId;
-use ottla_metadata::watcher::ImageHandle;
+use ottla_common::types::{BrokerEpoch, BrokerId};
+use ottla_metadata::watcher::{ImageHandle, Newest};
 use ottla_protocol::request::ApiRequest;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -83,7 +83,7 @@ pub struct Peers {
 
 struct Pool {
     dialler: Dialler,
-    image: ImageHandle,
+    image: ImageHandle<Newest>,
     slots: Mutex<HashMap<(Purpose, BrokerId), Slot>>,
     answered: Mutex<BTreeSet<BrokerId>>,
 }
@@ -110,7 +110,7 @@ struct Opened {
 
 impl Peers {
     /// Creates the pool, and returns the handle for [`Purpose::Admin`].
-    pub fn new(dialler: Dialler, image: ImageHandle) -> Self {
+    pub fn new(dialler: Dialler, image: ImageHandle<Newest>) -> Self {
         let pool =
             Arc::new(Pool { dialler, image, slots: Mutex::default(), answered: Mutex::default() });
         Self { pool, purpose: Purpose::Admin }
@@ -127,9 +127,23 @@ impl Peers {
 
     /// Opens a connection that the pool does not keep, for a caller that has state on it or would
     /// hold up others.
+    ///
+    /// It closes when the broker registers again. A process that has vanished with its network
+    /// closes nothing, and requests to it would wait for their timeout.
     pub async fn connect(&self, broker: BrokerId) -> Result<Connection, PeerError> {
-        let image = self.pool.image.load_for_routing();
-        self.pool.dialler.connect(&image, broker, self.purpose.name()).await
+        loop {
+            let image = self.pool.image.load();
+            let epoch = image.brokers.get(&broker).map(|found| found.broker_epoch);
+            let mut replaced = Box::pin(registered_again(self.pool.image.clone(), broker, epoch));
+            let connecting = self.pool.dialler.connect(&image, broker, self.purpose.name());
+            let connection = tokio::select! {
+                biased;
+                connected = connecting => connected?,
+                _ = &mut replaced => continue,
+            };
+            connection.close_on(replaced);
+            return Ok(connection);
+        }
     }
 
     /// Sends a request and waits for the response. The other broker may execute the request twice:
@@ -177,6 +191,22 @@ impl Peers {
         });
         connected.map(|connection| Opened { connection, is_reused: false })
     }
+}
+
+/// Completes when `broker` has another epoch than this. A broker that only loses its registration
+/// may go on serving.
+async fn registered_again(
+    image: ImageHandle<Newest>,
+    broker: BrokerId,
+    epoch: Option<BrokerEpoch>,
+) -> String {
+    let is_new = |_: &_| {
+        image.load().brokers.get(&broker).is_some_and(|found| Some(found.broker_epoch) != epoch)
+    };
+    if image.changed().wait_for(is_new).await.is_err() {
+        std::future::pending::<()>().await;
+    }
+    format!("broker {broker} has registered again")
 }
 
 #[cfg(test)]

@@ -15,11 +15,11 @@ use hyper::{HeaderMap, Method, Request, StatusCode, Uri, header};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use tokio::net::TcpStream;
 use tokio_util::task::AbortOnDropHandle;
 
 pub use self::activity::Activity;
 use self::activity::WatchedStream;
+use crate::net;
 use crate::platform::platform;
 use crate::tls::{Connector, ConnectorOptions, HandshakeError, Stream};
 
@@ -128,8 +128,7 @@ impl HttpClient {
 
     async fn connect(&self, to: Destination) -> Result<Link, FetchError> {
         let connector = to.has_tls.then(|| Connector::new(&self.tls)).transpose()?;
-        let socket = TcpStream::connect((to.host.as_str(), to.port)).await?;
-        socket.set_nodelay(true)?;
+        let socket = net::resolve(&net::host_port(&to.host, to.port)).await?.connect().await?;
         platform().limit_unsent(socket.as_fd(), UNSENT_BYTES_MAX);
         let stream = match connector {
             Some(connector) => connector.connect(&to.host, socket).await?,

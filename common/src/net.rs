@@ -1,5 +1,6 @@
-//! A TCP listener that enforces connection limits and survives errors of `accept`. Brokers,
-//! coordinator members and the monitoring server accept their connections through it.
+//! The one way to listen, and the one way to dial. `sockets` binds and `dial` connects; both get the
+//! addresses of a name from `lookup`. All servers accept their connections through [`Listener`],
+//! which enforces connection limits and survives errors of `accept`.
 //!
 //! It counts connections, in total and per address, and closes those over a limit immediately, so
 //! that the peer sees a refusal instead of a hang. Some slots are reserved for the loopback
@@ -9,7 +10,10 @@
 //! Several listeners can share limits, and then count together. Limits can change while the
 //! listeners run; open connections stay, even if there are now more than allowed.
 
+mod address;
 mod connection_limits;
+mod dial;
+mod lookup;
 mod sockets;
 
 use std::io;
@@ -17,12 +21,15 @@ use std::net::SocketAddr;
 use std::ops::Range;
 use std::time::Duration;
 
-use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
+use tokio::net::{TcpSocket, TcpStream};
 
+pub use address::{host_of, host_port, is_loopback_host};
 pub use connection_limits::{
     ConnectionCounts, ConnectionLimits, ConnectionPermit, LimitKeys, SharedLimits,
 };
-pub use sockets::{BACKLOG_MIN, SocketOptions};
+pub use dial::{ResolvedAddress, resolve};
+pub use lookup::{SLOW_LOOKUP, look_up};
+pub use sockets::{BACKLOG_MIN, ListeningSockets, SocketOptions, bind};
 
 /// The shortest and the longest wait after a failed `accept`.
 const BACKOFF_MIN: Duration = Duration::from_millis(5);
@@ -31,7 +38,7 @@ const BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// A TCP listener with connection limits.
 #[derive(Debug)]
 pub struct Listener {
-    listener: TcpListener,
+    sockets: ListeningSockets,
     limits: SharedLimits,
     /// Limits that apply to this listener alone, besides the shared ones.
     own_limits: Option<SharedLimits>,
@@ -51,44 +58,6 @@ impl ListenerCounts {
     pub fn recent_refusal(&self) -> Option<String> {
         self.0.recent_refusal()
     }
-}
-
-/// The host of `host:port`; an IPv6 address without its brackets.
-pub fn host_of(address: &str) -> &str {
-    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    host.trim_start_matches('[').trim_end_matches(']')
-}
-
-/// Whether a host name or an IP address is this machine's loopback. Looks nothing up.
-pub fn is_loopback_host(host: &str) -> bool {
-    match host.parse::<std::net::IpAddr>() {
-        Ok(address) => address.to_canonical().is_loopback(),
-        Err(_) => host.eq_ignore_ascii_case("localhost"),
-    }
-}
-
-/// Binds the first address that `address` (`host:port`; an empty host means all addresses) resolves
-/// to and that can be bound. Errors name the address.
-pub async fn bind(address: &str) -> io::Result<TcpListener> {
-    let named =
-        |error: io::Error| io::Error::new(error.kind(), format!("listen on {address}: {error}"));
-    let options = SocketOptions::default();
-    let (host, port) = address.rsplit_once(':').unwrap_or((address, ""));
-    if host.is_empty() {
-        // One socket for both families if the system has IPv6, else one for IPv4.
-        let port = port.parse().map_err(|_| named(io::ErrorKind::InvalidInput.into()))?;
-        let every = SocketAddr::from(([0_u16; 8], port));
-        let every_v4 = SocketAddr::from(([0_u8; 4], port));
-        return options.listen_on(every).or_else(|_| options.listen_on(every_v4)).map_err(named);
-    }
-    let mut failure = io::Error::from(io::ErrorKind::AddrNotAvailable);
-    for address in lookup_host(address).await.map_err(named)? {
-        match options.listen_on(address) {
-            Ok(listener) => return Ok(listener),
-            Err(error) => failure = error,
-        }
-    }
-    Err(named(failure))
 }
 
 /// Ports outside of Linux's default range for outgoing connections, which begins at 32768.
@@ -124,13 +93,13 @@ fn probe(port: u16) -> io::Result<TcpSocket> {
 
 impl Listener {
     /// Listens with limits that no other listener shares.
-    pub fn new(listener: TcpListener, limits: ConnectionLimits, keys: LimitKeys) -> Self {
-        Self::sharing(listener, SharedLimits::new(limits, keys))
+    pub fn new(sockets: ListeningSockets, limits: ConnectionLimits, keys: LimitKeys) -> Self {
+        Self::sharing(sockets, SharedLimits::new(limits, keys))
     }
 
     /// Listens with limits shared with other listeners.
-    pub fn sharing(listener: TcpListener, limits: SharedLimits) -> Self {
-        Self { listener, limits, own_limits: None, backoff: BACKOFF_MIN }
+    pub fn sharing(sockets: ListeningSockets, limits: SharedLimits) -> Self {
+        Self { sockets, limits, own_limits: None, backoff: BACKOFF_MIN }
     }
 
     /// Adds a second set of limits, such as those of this listener alone.
@@ -139,9 +108,8 @@ impl Listener {
         self
     }
 
-    /// The address that it listens on, with the actual port if 0 was requested.
-    pub fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.listener.local_addr()
+    pub fn sockets(&self) -> &ListeningSockets {
+        &self.sockets
     }
 
     pub fn counts(&self) -> ListenerCounts {
@@ -152,7 +120,7 @@ impl Listener {
     /// the future, for instance on a stop signal, without losing a connection.
     pub async fn accept(&mut self) -> (TcpStream, SocketAddr, ConnectionPermit) {
         loop {
-            let (stream, mut peer) = match self.listener.accept().await {
+            let (stream, peer) = match self.sockets.accept().await {
                 Ok(accepted) => accepted,
                 Err(error) => {
                     self.after_failure(&error).await;
@@ -160,9 +128,10 @@ impl Listener {
                 }
             };
             self.backoff = BACKOFF_MIN;
-            // On `[::]`, IPv4 peers arrive as `::ffff:a.b.c.d`. Limits, quotas and ACLs name them
-            // as `a.b.c.d`.
-            peer.set_ip(peer.ip().to_canonical());
+            // IPv4 has its own sockets, so an address such as `::ffff:127.0.0.1` is forged.
+            if peer.ip() != peer.ip().to_canonical() {
+                continue;
+            }
             // The peer waits for each response: filling a packet first (Nagle) only adds delay.
             let _ = stream.set_nodelay(true);
             // Detects peers that vanished without closing, which would otherwise keep their slots.
@@ -199,21 +168,6 @@ impl Listener {
     }
 }
 
-impl Drop for Listener {
-    fn drop(&mut self) {
-        // Closing the socket is not enough. A child process that any thread is starting has a copy
-        // of the descriptor until it calls `exec`, and would keep the port for that long. Only
-        // Linux can shut a listening socket down.
-        let _ = rustix::net::shutdown(&self.listener, rustix::net::Shutdown::Read);
-    }
-}
-
-/// `host:port`, with an IPv6 address in brackets.
-pub fn host_port(host: &str, port: impl std::fmt::Display) -> String {
-    let needs_brackets = host.contains(':') && !host.starts_with('[');
-    if needs_brackets { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
-}
-
 #[cfg(test)]
 mod tests {
     use tokio::io::AsyncReadExt;
@@ -222,7 +176,7 @@ mod tests {
 
     async fn listener(limits: ConnectionLimits) -> (Listener, SocketAddr) {
         let listener = Listener::new(bind("127.0.0.1:0").await.unwrap(), limits, LimitKeys::NONE);
-        let address = listener.local_addr().unwrap();
+        let address = listener.sockets().address();
         (listener, address)
     }
 
@@ -280,20 +234,6 @@ mod tests {
         let address = inherited.local_addr().unwrap();
         let _server = bind(&address.to_string()).await.unwrap();
         assert!(probe(address.port()).is_err());
-    }
-
-    #[cfg(target_os = "linux")]
-    #[tokio::test]
-    async fn a_copy_of_the_descriptor_does_not_keep_the_port() {
-        let address = ottla_testing::free_address();
-        let bound = bind(&address).await.unwrap();
-        let _inherited = rustix::io::dup(&bound).unwrap();
-        let listener = Listener::new(bound, ConnectionLimits::NONE, LimitKeys::NONE);
-        assert_eq!(bind(&address).await.unwrap_err().kind(), io::ErrorKind::AddrInUse);
-        drop(listener);
-        let refusal = TcpStream::connect(&address).await.unwrap_err();
-        assert_eq!(refusal.kind(), io::ErrorKind::ConnectionRefused);
-        bind(&address).await.unwrap();
     }
 
     #[test]

@@ -59,14 +59,20 @@ pub struct ProtectedMode {
 pub struct GuardedListener<'a> {
     /// Its name in [`KEY`].
     pub name: &'a str,
-    pub address: SocketAddr,
+    /// All that it listens on.
+    pub addresses: &'a [SocketAddr],
     pub has_login: bool,
 }
 
 impl GuardedListener<'_> {
-    fn is_exposed(&self) -> bool {
-        !self.has_login && !self.address.ip().to_canonical().is_loopback()
+    /// An address at which other machines reach it, if it has no login.
+    fn exposed_at(&self) -> Option<&SocketAddr> {
+        self.addresses.iter().find(|address| !self.has_login && !is_loopback(address))
     }
+}
+
+fn is_loopback(address: &SocketAddr) -> bool {
+    address.ip().to_canonical().is_loopback()
 }
 
 impl ProtectedMode {
@@ -90,17 +96,18 @@ impl ProtectedMode {
 
     /// The guard of a listener. Logs a warning if the listener is open to anyone.
     pub fn guard(&self, listener: GuardedListener<'_>) -> PeerGuard {
-        match self.is_inherited {
-            true => self.open(listener, INHERITED),
-            false => self.guard_without_inheritance(listener),
+        // Earlier builds listened only on the first address of a name.
+        if self.is_inherited && !listener.addresses.first().is_some_and(is_loopback) {
+            return self.open(listener, INHERITED);
         }
+        self.guard_without_inheritance(listener)
     }
 
     /// Likewise, for a listener that was not open in earlier builds: their data does not open it.
     pub fn guard_without_inheritance(&self, listener: GuardedListener<'_>) -> PeerGuard {
         if self.insecure.iter().any(|named| named.eq_ignore_ascii_case(listener.name)) {
             self.open(listener, "insecure.listeners names it")
-        } else if listener.is_exposed() {
+        } else if listener.exposed_at().is_some() {
             PeerGuard::local_only(listener.name)
         } else {
             PeerGuard::default()
@@ -109,8 +116,8 @@ impl ProtectedMode {
 
     /// Lets a listener serve anyone. `reason` completes the warning.
     pub fn open(&self, listener: GuardedListener<'_>, reason: &str) -> PeerGuard {
-        if listener.is_exposed() {
-            let GuardedListener { name, address, .. } = listener;
+        if let Some(address) = listener.exposed_at() {
+            let name = listener.name;
             warn!("listener {name} ({address}) serves anyone without authentication: {reason}");
             self.open.lock().push(name.to_owned());
         }
@@ -217,8 +224,9 @@ mod tests {
 
     const DATA: &str = "data";
 
-    fn guard(mode: &ProtectedMode, name: &str, address: &str, has_login: bool) -> PeerGuard {
-        mode.guard(GuardedListener { name, address: address.parse().unwrap(), has_login })
+    fn guard(mode: &ProtectedMode, name: &str, list: &str, has_login: bool) -> PeerGuard {
+        let addresses: Vec<_> = list.split(' ').map(|address| address.parse().unwrap()).collect();
+        mode.guard(GuardedListener { name, addresses: &addresses, has_login })
     }
 
     fn is_open(mode: &ProtectedMode) -> bool {
@@ -272,6 +280,17 @@ mod tests {
             assert!(is_open(&ProtectedMode::new(None, &folders, DATA)));
         }
         assert!(!is_open(&ProtectedMode::new(Some(Vec::new()), &folders, DATA)));
+    }
+
+    #[test]
+    fn a_name_with_a_loopback_address_and_another_is_protected() {
+        let root = tempfile::tempdir().unwrap();
+        let folders = [root.path().to_owned()];
+        fs::write(folders[0].join(DATA), "").unwrap();
+        for mode in [ProtectedMode::default(), ProtectedMode::new(None, &folders, DATA)] {
+            assert!(guard(&mode, "PLAINTEXT", "[::1]:1 [2001:db8::1]:1", false).0.is_some());
+            assert!(guard(&mode, "PLAINTEXT", "[::1]:1 127.0.0.1:1", false).0.is_none());
+        }
     }
 
     #[test]

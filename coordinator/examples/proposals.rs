@@ -11,13 +11,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ottla_common::coordination::protocol::{Acl, CreateMode, Op};
+use ottla_common::net;
 use ottla_common::shutdown::Shutdown;
 use ottla_common::types::MemberId;
 use ottla_coordinator::consensus::raft::{Member, Membership};
 use ottla_coordinator::consensus::{Ensemble, EnsembleOptions, NetworkOptions};
 use ottla_coordinator::storage::files::Files;
 use ottla_coordinator::tree::{Action, Command};
-use tokio::net::TcpListener;
 
 /// How long each number of clients proposes.
 const MEASURED: Duration = Duration::from_secs(4);
@@ -64,8 +64,8 @@ async fn start(
 ) -> Result<Ensemble, Box<dyn std::error::Error>> {
     let (mut listeners, mut membership) = (Vec::new(), Membership::default());
     for id in 1..=count {
-        let listener = TcpListener::bind("127.0.0.1:0").await?;
-        let peer_address = listener.local_addr()?.to_string();
+        let listener = net::bind("127.0.0.1:0").await?;
+        let peer_address = listener.address().to_string();
         let member = Member { peer_address, ..Member::default() };
         membership.members.insert(MemberId(id), member);
         listeners.push(listener);

@@ -9,7 +9,7 @@ use ottla_common::audit::AuditLog;
 use ottla_common::container::health::{HealthSocket, ServerHealth};
 use ottla_common::http::monitoring::HttpAccess;
 use ottla_common::kerberos::KerberosAcceptor;
-use ottla_common::net::{self, ConnectionLimits, LimitKeys, Listener};
+use ottla_common::net::{self, ConnectionLimits, LimitKeys, Listener, ListeningSockets};
 use ottla_common::process::open_files::files_allowed;
 use ottla_common::protected_mode::{GuardedListener, HTTP, PeerGuard, ProtectedMode};
 use ottla_common::shutdown::Shutdown;
@@ -19,7 +19,7 @@ use ottla_common::types::MemberId;
 
 pub use crate::config::Config;
 use crate::config::access;
-use crate::config::members::{ConfiguredMember, EnsembleConfig};
+use crate::config::members::{ConfiguredMember, EnsembleConfig, is_loopback};
 use crate::consensus::peers::{PeerSecurity, PeerTls};
 use crate::consensus::raft::{Member, MemberRole, Membership};
 use crate::consensus::{Ensemble, EnsembleOptions, NetworkOptions, StartError};
@@ -126,14 +126,16 @@ impl Server {
         // Binds before loading the state, so that a port in use is reported immediately.
         let ports = Ports::open(&config, &mode).await?;
         let (client_address, secure_address) = (ports.client_address, ports.secure_address);
-        let http_address = ports.http.as_ref().map(Listener::local_addr).transpose()?;
+        let http_sockets = ports.http.as_ref().map(Listener::sockets);
+        let http_address = http_sockets.map(ListeningSockets::address);
         let session_tracker =
             SessionTracker::new(config.expiry_tick_ms, config.disconnect_grace_ms);
         let metrics = Arc::new(Metrics::default());
         let network = network_options(&config, &mode, login_log.clone()).await?;
         let peer_tls = network.as_ref().and_then(|network| network.security.tls.clone());
         let token = &config.access.http_token;
-        let http_access = http_address.map(|at| HttpAccess::new(token.clone(), at, &mode));
+        let http_access =
+            http_sockets.map(|sockets| HttpAccess::new(token.clone(), sockets.addresses(), &mode));
         let http_access = http_access.map(|access| access.with_tls(config.http_key_store.clone()));
         let http_access = http_access.transpose()?;
         let options = EnsembleOptions {
@@ -292,24 +294,21 @@ impl Ports {
         // Without a plain port there must be a TLS port.
         if !config.listen.is_empty() || config.tls.is_none() {
             let bound = net::bind(&config.listen).await?;
-            let (name, address) = (access::CLIENT, bound.local_addr()?);
-            let guard = mode.guard(GuardedListener { name, address, has_login });
+            let (name, addresses) = (access::CLIENT, bound.addresses());
+            let guard = mode.guard(GuardedListener { name, addresses, has_login });
             let entrance =
                 Entrance { acceptor: None, judges_later: false, guard, gateway: gateway.clone() };
             listeners.push((Listener::new(bound, limits, LIMIT_KEYS), entrance));
         }
-        let mut client_address = None;
-        if let Some((listener, _)) = listeners.first() {
-            client_address = Some(listener.local_addr()?);
-        }
+        let client_address = listeners.first().map(|(listener, _)| listener.sockets().address());
         let mut secure_address = None;
         if let Some(tls) = &config.tls {
             let acceptor = Acceptor::new(&tls.acceptor_options())?;
             let listener = Listener::new(net::bind(&tls.listen).await?, limits, LIMIT_KEYS);
-            let (name, address) = (access::TLS, listener.local_addr()?);
+            let (name, addresses) = (access::TLS, listener.sockets().addresses());
             let has_login = has_login || tls.client_auth == ClientAuth::Need;
-            let guard = mode.guard(GuardedListener { name, address, has_login });
-            secure_address = Some(address);
+            let guard = mode.guard(GuardedListener { name, addresses, has_login });
+            secure_address = Some(listener.sockets().address());
             let (acceptor, judges_later) = (Some(acceptor), config.brokers_judge_certificates);
             listeners.push((listener, Entrance { acceptor, judges_later, guard, gateway }));
         }
@@ -368,13 +367,25 @@ async fn network_options(
         return Ok(None);
     }
     let listener = net::bind(&config.ensemble.peer_listen).await?;
+    warn_of_unreachable_peer_port(&config.ensemble, &listener);
     let key: Arc<[u8]> = config.ensemble.peer_key.0.as_bytes().into();
     let tls = config.ensemble.peer_stores.as_ref().map(PeerTls::new).transpose()?;
     let has_login = tls.is_some() || !key.is_empty();
     let guarded =
-        GuardedListener { name: access::PEER, address: listener.local_addr()?, has_login };
+        GuardedListener { name: access::PEER, addresses: listener.addresses(), has_login };
     let guard = peer_guard(&config.ensemble, guarded, mode);
     Ok(Some(NetworkOptions { listener, key, security: PeerSecurity { tls, guard, login_log } }))
+}
+
+/// A name that resolves to loopback has its own warning, wherever it is bound.
+fn warn_of_unreachable_peer_port(ensemble: &EnsembleConfig, sockets: &ListeningSockets) {
+    if is_loopback(&ensemble.peer_listen) && ensemble.spans_network() {
+        tracing::warn!(
+            "members on other machines cannot reach this one: it listens for them only on {}. \
+             Give it an address of its network, in members or in peer.listen",
+            sockets.address()
+        );
+    }
 }
 
 fn peer_guard(
@@ -450,8 +461,8 @@ mod tests {
             let Config { access, ensemble, .. } = Config::from_settings(&settings).unwrap();
             let folders = [folder.path().to_owned()];
             let mode = ProtectedMode::new(access.insecure_listeners, &folders, LOG_FOLDER);
-            let (name, address) = (access::PEER, "192.0.2.1:1".parse().unwrap());
-            peer_guard(&ensemble, GuardedListener { name, address, has_login: false }, &mode);
+            let (name, addresses) = (access::PEER, &["192.0.2.1:1".parse().unwrap()]);
+            peer_guard(&ensemble, GuardedListener { name, addresses, has_login: false }, &mode);
             !mode.open_listeners().is_empty()
         };
         let two = "members=1=192.0.2.1:1,2=192.0.2.2:1";

@@ -44,7 +44,7 @@ const COMMON: Order = &[
     ("protected_mode", &["log_throttle"]),
     ("tls", &["config", "log_throttle", "problems", "shutdown"]),
     ("http", &["metrics", "net", "protected_mode", "mac", "http_client", "tasks"]),
-    ("http_client", &["tls"]),
+    ("http_client", &["net", "tls"]),
     ("jwt", &["mac", "tls"]),
     ("oidc", &["clock", "http_client", "jwt", "net", "scram", "tasks"]),
     ("kafka_client", &["kerberos", "oidc", "security_protocol"]),

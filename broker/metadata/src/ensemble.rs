@@ -7,7 +7,8 @@ use futures_util::future::join_all;
 use ottla_common::coordination::admin_client::{AdminClient, AdminError};
 use ottla_common::coordination::login::CoordinatorLogin;
 use ottla_common::coordination::protocol::MemberStatus;
-use ottla_common::coordination::protocol::admin::Members;
+use ottla_common::coordination::protocol::admin::{MemberInfo, Members};
+use ottla_common::net;
 use ottla_common::types::MemberId;
 
 /// The ensemble as seen by its leader, or by another member if the leader is unreachable.
@@ -65,7 +66,8 @@ async fn from_leader(
     timeout: Duration,
 ) -> Option<Ensemble> {
     let address = &answer.members.members.get(&answer.members.leader_id?)?.client_address;
-    ask_member(address, login, timeout).await.ok()
+    let found = ask_member(address, login, timeout).await.ok();
+    found.filter(|found| found.members.cluster_id == answer.members.cluster_id)
 }
 
 async fn ask_member(
@@ -80,26 +82,39 @@ async fn ask_member(
 /// How long a member may take to answer a survey.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// A member that the leader has not heard for this long is missing from its ensemble. Members dial
+/// each other again every second.
+const SILENCE_MAX_MS: u64 = 3_000;
+
 /// A member that does not do its part.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TroubledMember {
     pub id: MemberId,
     pub address: String,
-    /// Why it does not answer; `None` if it answers that it is stalled.
-    pub failure: Option<String>,
+    pub trouble: MemberTrouble,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum MemberTrouble {
+    /// With the reason.
+    NoAnswer(String),
+    Stalled,
+    /// It answers clients, but it and a leader do not hear each other.
+    Missing,
 }
 
 impl fmt::Display for TroubledMember {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { id, address, failure } = self;
-        match failure {
-            Some(reason) => write!(f, "coordinator {id} at {address} does not answer: {reason}"),
-            None => write!(f, "coordinator {id} at {address} is stalled: it does not keep up"),
+        write!(f, "coordinator {} at {} ", self.id, self.address)?;
+        match &self.trouble {
+            MemberTrouble::NoAnswer(reason) => write!(f, "does not answer: {reason}"),
+            MemberTrouble::Stalled => f.write_str("is stalled: it does not keep up"),
+            MemberTrouble::Missing => f.write_str("runs, but is missing from its ensemble"),
         }
     }
 }
 
-/// Asks all members at once, and returns those that are silent or stalled; `None` if none answers.
+/// Asks all members at once, and returns those that are in trouble; `None` if none answers.
 pub async fn survey(addresses: &[String], login: &CoordinatorLogin) -> Option<Vec<TroubledMember>> {
     let answers = join_all(addresses.iter().map(|address| ask_in_time(address, login))).await;
     let answered = || answers.iter().flatten();
@@ -115,24 +130,51 @@ pub async fn survey(addresses: &[String], login: &CoordinatorLogin) -> Option<Ve
             let answer = match earlier {
                 Some(answer) => answer,
                 // Not every member's address for clients is known. It may be one that has failed.
-                None if address.is_empty() => Err(any_failure?.clone()),
+                None if address.is_empty() => return any_failure.cloned().map(Err),
                 None => ask_in_time(address, login).await,
             };
             // A wildcard address, such as `0.0.0.0`, leads to the member on this machine.
-            let answer = answer.and_then(|answer| match answer.status.member_id {
+            Some(answer.and_then(|answer| match answer.status.member_id {
                 other if other != id => Err(format!("coordinator {other} answers instead")),
                 _ => Ok(answer),
-            });
-            let is_fine = answer.as_ref().is_ok_and(|answer| !answer.status.figures.is_stalled);
-            let address = if address.is_empty() { &member.peer_address } else { address };
-            let (address, failure) = (address.clone(), answer.err());
-            (!is_fine).then_some(TroubledMember { id, address, failure })
+            }))
         });
     }
-    Some(join_all(checks).await.into_iter().flatten().collect())
+    let checked = join_all(checks).await;
+    let leaders = checked.iter().flatten().flatten().filter(|answer| {
+        answer.is_from_leader() && answer.members.cluster_id == known.members.cluster_id
+    });
+    let leader = leaders.max_by_key(|answer| answer.status.figures.term);
+    let members = known.members.members.iter().zip(&checked);
+    let troubled = members.filter_map(|((id, member), answer)| {
+        let listed = leader.and_then(|leader| leader.members.members.get(id));
+        let trouble = trouble(answer.as_ref(), listed.and_then(|listed| listed.silent_ms))?;
+        let MemberInfo { client_address, peer_address, .. } = member;
+        let address = if client_address.is_empty() { peer_address } else { client_address };
+        Some(TroubledMember { id: *id, address: address.clone(), trouble })
+    });
+    Some(troubled.collect())
+}
+
+/// Judges a member by its own answer, if it could be asked, and by the leader's.
+fn trouble(
+    answer: Option<&Result<Ensemble, String>>,
+    silent_ms: Option<u64>,
+) -> Option<MemberTrouble> {
+    let is_unheard = silent_ms.is_some_and(|ms| ms > SILENCE_MAX_MS);
+    match answer {
+        Some(Err(reason)) => Some(MemberTrouble::NoAnswer(reason.clone())),
+        Some(Ok(own)) if own.status.figures.is_stalled => Some(MemberTrouble::Stalled),
+        Some(Ok(own)) => {
+            (is_unheard || own.status.figures.is_leaderless).then_some(MemberTrouble::Missing)
+        }
+        None => is_unheard.then(|| MemberTrouble::NoAnswer("the leader does not hear it".into())),
+    }
 }
 
 async fn ask_in_time(address: &str, login: &CoordinatorLogin) -> Result<Ensemble, String> {
+    // A member whose name takes long to resolve is not down. The next lookup finds the result.
+    net::resolve(address).await.map_err(|error| error.to_string())?;
     let asked = tokio::time::timeout(SURVEY_TIMEOUT, ask_member(address, login, SURVEY_TIMEOUT));
     asked.await.unwrap_or(Err(AdminError::TimedOut)).map_err(|error| error.to_string())
 }

@@ -12,6 +12,7 @@ use std::time::Duration;
 use ottla_common::cluster_tree::{BrokerRegistration, ControllerRegistration};
 use ottla_common::coordination::client::{Client, CoordinationClientError};
 use ottla_common::coordination::protocol::{CoordinationError, Op, Stat};
+use ottla_common::net::host_port;
 use ottla_common::types::{BrokerId, Zxid};
 use tokio::time::Instant;
 use tracing::warn;
@@ -30,7 +31,7 @@ impl fmt::Display for IdHolder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "broker ID {} is registered by the process at ", self.broker_id)?;
         match self.registration.endpoints.first() {
-            Some(endpoint) => write!(f, "{}:{}", endpoint.host, endpoint.port)?,
+            Some(endpoint) => f.write_str(&host_port(&endpoint.host, endpoint.port))?,
             None => f.write_str("an unknown address")?,
         }
         let since = jiff::Timestamp::from_second(self.registration.registered_at_ms / 1000);

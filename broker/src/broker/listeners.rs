@@ -1,12 +1,16 @@
 //! The broker's listeners: bound at the beginning of its start, served at the end.
 
-use std::net::SocketAddr;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_common::clock::monotonic_ms;
+use ottla_common::cluster_tree::Endpoint;
 use ottla_common::kafka_client::ClientOptions;
-use ottla_common::net::{BACKLOG_MIN, SocketOptions};
+use ottla_common::net::{
+    BACKLOG_MIN, ListeningSockets, SocketOptions, host_port, is_loopback_host,
+};
 use ottla_common::protected_mode::{self, GuardedListener, PeerGuard, ProtectedMode};
 use ottla_common::security_protocol::SecurityProtocol;
 use ottla_common::shutdown::Shutdown;
@@ -14,7 +18,6 @@ use ottla_common::tls::{Acceptor, ClientAuth, TlsError};
 use ottla_metadata::config::broker::{BrokerConfig, TlsConfig};
 use ottla_metadata::config::listeners::protocol_of;
 use ottla_storage::formats::meta_properties;
-use tokio::net::TcpListener;
 
 use super::live::ListenerLimits;
 use crate::error::Error;
@@ -34,26 +37,51 @@ pub(crate) struct Bound {
     tls: Option<Arc<ListenerTls>>,
     /// Decides which peers are served: all, until `guard` has run.
     guard: PeerGuard,
-    listener: TcpListener,
-    pub address: SocketAddr,
+    pub sockets: ListeningSockets,
 }
 
 pub(crate) async fn bind(config: &BrokerConfig) -> Result<Vec<Bound>, Error> {
     let mut bound = Vec::new();
-    let options = socket_options(config);
     for endpoint in &config.listeners {
         let tls = config.tls.get(&endpoint.listener);
         let tls = tls.map(|tls| load_tls(&endpoint.listener, tls)).transpose()?;
         let host = if endpoint.host.is_empty() { "0.0.0.0" } else { endpoint.host.as_str() };
-        let listener = options.listen(host, endpoint.port).await.map_err(|error| {
-            let text = format!("cannot listen on {host}:{}: {error}", endpoint.port);
-            Error::Listen(std::io::Error::new(error.kind(), text))
+        let sockets = listen(config, host, endpoint.port).await.map_err(|error| {
+            let text = format!("cannot listen on {}: {error}", host_port(host, endpoint.port));
+            Error::Listen(io::Error::new(error.kind(), text))
         })?;
-        let address = listener.local_addr().map_err(Error::Listen)?;
+        warn_of_unreachable(config, endpoint, &sockets);
         let (name, protocol) = (endpoint.listener.clone(), protocol_of(endpoint));
-        bound.push(Bound { name, protocol, tls, listener, address, guard: PeerGuard::default() });
+        bound.push(Bound { name, protocol, tls, sockets, guard: PeerGuard::default() });
     }
     Ok(bound)
+}
+
+async fn listen(config: &BrokerConfig, host: &str, port: u16) -> io::Result<ListeningSockets> {
+    let options = socket_options(config);
+    let sharers = config.listeners.iter().filter(|endpoint| endpoint.port == port).count();
+    match host.parse::<IpAddr>() {
+        // Two listeners may share a port, one for each family (KIP-797).
+        Ok(ip) if sharers > 1 && port != 0 => options.listen_at(&[SocketAddr::new(ip, port)]),
+        _ => options.listen(host, port).await,
+    }
+}
+
+/// A name that resolves to loopback has its own warning, wherever it is bound.
+fn warn_of_unreachable(config: &BrokerConfig, endpoint: &Endpoint, sockets: &ListeningSockets) {
+    let name = &endpoint.listener;
+    let advertised = config.advertised_listeners.iter().find(|other| other.listener == *name);
+    if let Some(Endpoint { host, port, .. }) = advertised
+        && is_loopback_host(&endpoint.host)
+        && !is_loopback_host(host)
+    {
+        tracing::warn!(
+            "other machines cannot reach listener {name}: it is advertised as {}, but listens only \
+             on {}. Unless a proxy on this machine forwards to it, correct listeners",
+            host_port(host, port),
+            sockets.address()
+        );
+    }
 }
 
 /// Applies protected mode: a listener without a login serves only its own machine, unless
@@ -72,8 +100,8 @@ pub(crate) fn guard(config: &BrokerConfig, listeners: &mut [Bound]) -> Arc<Prote
     for bound in listeners {
         let client_auth = config.tls.get(&bound.name).map(|tls| tls.acceptor.client_auth);
         let has_login = bound.protocol.has_sasl() || client_auth == Some(ClientAuth::Need);
-        let (name, address) = (bound.name.as_str(), bound.address);
-        bound.guard = mode.guard(GuardedListener { name, address, has_login });
+        let (name, addresses) = (bound.name.as_str(), bound.sockets.addresses());
+        bound.guard = mode.guard(GuardedListener { name, addresses, has_login });
     }
     Arc::new(mode)
 }
@@ -140,12 +168,12 @@ pub(crate) fn serve_all(
             gate: gate(parts),
             handovers: Some(Arc::new(Handovers::new(
                 config.broker_id,
-                bound.address,
+                &bound.sockets,
                 secret(parts),
             ))),
             ..ListenerConfig::new(&bound.name, limits.requests.clone(), limits.unread.clone())
         };
-        serving.spawn(serve(listener, bound.listener, handlers.clone(), serving.clone()));
+        serving.spawn(serve(listener, bound.sockets, handlers.clone(), serving.clone()));
     }
 }
 

@@ -248,9 +248,9 @@ async fn look_up(overrides: &BTreeMap<String, u32>) -> BTreeMap<IpAddr, usize> {
     let mut found = known_addresses(overrides);
     let names = overrides.iter().filter(|(host, _)| host.parse::<IpAddr>().is_err());
     for (host, most) in names.take(LIMITED_HOSTS_MAX) {
-        match tokio::net::lookup_host((host.as_str(), 0)).await {
+        match ottla_common::net::look_up(host, 0).await {
             Ok(addresses) => {
-                found.extend(addresses.map(|address| (address.ip(), limit(*most))));
+                found.extend(addresses.iter().map(|address| (address.ip(), limit(*most))));
             }
             Err(error) => warn!(host, %error, "cannot resolve host: its connection limit is off"),
         }

@@ -79,7 +79,7 @@ pub(crate) async fn build(
     let (newest_publisher, newest) = image_channel();
     let (applied_publisher, image) = image_channel();
     let throttles = throttles(&dynamic, &image, &newest);
-    let peers = Peers::new(dialler, image.clone());
+    let peers = Peers::new(dialler, newest.clone());
     let fetching = fetching(config, &peers, lease.broker_epoch(), throttles.clone());
     let fetchers = usize::try_from(config.replication.num_replica_fetchers).unwrap_or(1);
     let replicas = ReplicaManager::new(ReplicaManagerParts {

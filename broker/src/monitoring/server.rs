@@ -5,11 +5,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use ottla_common::http::monitoring::{HttpAccess, serve};
-use ottla_common::net::{ConnectionLimits, LimitKeys, Listener};
+use ottla_common::net::{self, ConnectionLimits, LimitKeys, Listener};
 use ottla_common::protected_mode::HTTP;
 use ottla_common::shutdown::Shutdown;
 use ottla_metadata::config::broker::BrokerConfig;
-use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Runtime};
 
 use super::BrokerPages;
@@ -34,27 +33,26 @@ pub(crate) async fn start(
 ) -> Result<Option<SocketAddr>, Error> {
     background.spawn(pages.parts.metrics.clone().forget_idle_names(background.clone()));
     let Some(address) = &config.http_listen else { return Ok(None) };
-    let bound = TcpListener::bind(address).await.map_err(|error| {
-        let text = format!("cannot listen on {address} for monitoring: {error}");
+    let bound = net::bind(address).await.map_err(|error| {
+        let text = format!("http.listen: cannot {error}");
         Error::Listen(std::io::Error::new(error.kind(), text))
     })?;
     let connections_max = pages.parts.descriptors.monitoring_max;
     let limits = ConnectionLimits { connections_max, ..ConnectionLimits::NONE };
-    let address = bound.local_addr().map_err(Error::Listen)?;
-    let access = HttpAccess::new(config.access.http_token.clone(), address, &pages.protected_mode);
+    let (address, token) = (bound.address(), config.access.http_token.clone());
+    let access = HttpAccess::new(token, bound.addresses(), &pages.protected_mode);
     let access = access.with_tls(config.access.http_key_store.clone());
     let access = access.map_err(|error| Error::Config(format!("TLS of http.listen: {error}")))?;
     if let Some(acceptor) = access.acceptor() {
         pages.parts.metrics.certificates.watch(HTTP, acceptor, &pages.parts.problems, background);
     }
-    let bound = bound.into_std().map_err(Error::Listen)?;
     let mut builder = Builder::new_multi_thread();
     let runtime = builder.worker_threads(1).thread_name("monitoring").enable_all().build();
     let runtime = runtime.map_err(Error::Listen)?;
     let (handle, runtime) = (runtime.handle().clone(), MonitoringRuntime(Some(runtime)));
     let serving = {
         let _entered = handle.enter();
-        let bound = TcpListener::from_std(bound).map_err(Error::Listen)?;
+        let bound = bound.into_current_runtime().map_err(Error::Listen)?;
         let listener = Listener::new(bound, limits, LimitKeys::NONE);
         background.spawn(serve(listener, pages, access, background.clone()))
     };

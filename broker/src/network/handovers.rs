@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use ottla_common::cluster_tree::InterBrokerSecret;
 use ottla_common::handover::{self, Destination, Handover, Introduction};
+use ottla_common::net::ListeningSockets;
 use ottla_common::security_protocol::SecurityProtocol;
 use ottla_common::types::BrokerId;
 use parking_lot::Mutex;
@@ -53,8 +54,8 @@ pub(super) async fn is_handover(socket: &TcpStream, idle_timeout: Duration) -> b
 }
 
 impl Handovers {
-    pub(crate) fn new(broker_id: BrokerId, bound: SocketAddr, secret: SecretSource) -> Self {
-        let is_on_loopback = bound.ip().to_canonical().is_loopback();
+    pub(crate) fn new(broker_id: BrokerId, bound: &ListeningSockets, secret: SecretSource) -> Self {
+        let is_on_loopback = bound.is_loopback();
         Self { broker_id, secret, is_on_loopback, coordinators: Mutex::default() }
     }
 

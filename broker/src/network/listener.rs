@@ -10,12 +10,14 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use ottla_common::handover::Admission;
 use ottla_common::log_throttle::{KeyedLogThrottle, LogThrottle};
-use ottla_common::net::{ConnectionLimits, ConnectionPermit, LimitKeys, Listener, SharedLimits};
+use ottla_common::net::{
+    ConnectionLimits, ConnectionPermit, LimitKeys, Listener, ListeningSockets, SharedLimits,
+};
 use ottla_common::protected_mode::PeerGuard;
 use ottla_common::security_protocol::SecurityProtocol;
 use ottla_common::shutdown::Shutdown;
 use ottla_metadata::limits;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::time::Instant;
 
 use super::accept_rate::{AcceptRate, CreationRate};
@@ -91,11 +93,11 @@ impl ListenerConfig {
 /// Accepts connections until shutdown. Their tasks belong to `shutdown`.
 pub(crate) async fn serve<D: Dispatch>(
     config: ListenerConfig,
-    listener: TcpListener,
+    sockets: ListeningSockets,
     dispatch: Arc<D>,
     shutdown: Shutdown,
 ) {
-    let listener = Listener::sharing(listener, config.connections.clone());
+    let listener = Listener::sharing(sockets, config.connections.clone());
     let mut listener = listener.within(config.own_connections.clone());
     let mut rate: Option<AcceptRate> = None;
     let (delays, refusals) = (LogThrottle::new(LOGGED_EVERY), LogThrottle::new(LOGGED_EVERY));

@@ -217,8 +217,8 @@ impl Server {
             releases: Semaphore::new(0),
             file: Arc::new(file),
         });
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap();
+        let listener = ottla_common::net::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.address();
         let (budget, unread) = (config.budget.clone(), config.unread.clone());
         let connections = config.connections.clone();
         let shutdown = Shutdown::new();

@@ -5,14 +5,13 @@ mod access;
 mod login;
 mod parts;
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use ottla_common::http::{
     self, Handler, Hosts, HttpRequest, HttpResponse, ServerOptions, StatusCode,
 };
-use ottla_common::net::{self, ConnectionLimits, LimitKeys, Listener, is_loopback_host};
+use ottla_common::net::{self, ConnectionLimits, LimitKeys, Listener, ListeningSockets};
 use ottla_common::protected_mode::{GuardedListener, PeerGuard, ProtectedMode, REGISTRY};
 use ottla_common::shutdown::Shutdown;
 use ottla_common::tasks;
@@ -21,7 +20,6 @@ use ottla_metadata::config::BrokerConfig;
 use ottla_metadata::limits::REGISTRY_CONNECTIONS_MAX;
 use ottla_registry::ApiError;
 use ottla_registry::limits::BODY_BYTES_MAX;
-use tokio::net::TcpListener;
 
 use crate::error::Error;
 use crate::schemas::RegistryRequest;
@@ -33,8 +31,7 @@ const CONTENT_TYPE: &str = "application/vnd.schemaregistry.v1+json";
 
 /// The registry's port. Its connections wait until [`RegistryPort::serve`].
 pub(crate) struct RegistryPort {
-    listener: TcpListener,
-    address: SocketAddr,
+    sockets: ListeningSockets,
     tls: Option<Acceptor>,
     guard: PeerGuard,
 }
@@ -46,19 +43,18 @@ impl RegistryPort {
         let tls = config.tls.get(&config.registry.secured_as);
         let tls = tls.map(|tls| Acceptor::new(&tls.acceptor)).transpose();
         let tls = tls.map_err(|error| Error::Config(format!("TLS of the registry: {error}")))?;
-        let listener = net::bind(listen).await.map_err(Error::RegistryListen)?;
-        let address = listener.local_addr().map_err(Error::Listen)?;
-        Ok(Some(Self { listener, address, tls, guard: PeerGuard::default() }))
+        let sockets = net::bind(listen).await.map_err(Error::RegistryListen)?;
+        Ok(Some(Self { sockets, tls, guard: PeerGuard::default() }))
     }
 
     /// Applies protected mode. No earlier build had this port, so its data does not open it.
     pub(crate) fn guard(&mut self, config: &BrokerConfig, mode: &ProtectedMode) {
-        let (registry, address) = (&config.registry, self.address);
+        let (registry, addresses) = (&config.registry, self.sockets.addresses());
         let client_auth = config.tls.get(&registry.secured_as).map(|tls| tls.acceptor.client_auth);
         let has_login = registry.protocol.has_sasl() || client_auth == Some(ClientAuth::Need);
-        let listener = GuardedListener { name: REGISTRY, address, has_login };
+        let listener = GuardedListener { name: REGISTRY, addresses, has_login };
         self.guard = mode.guard_without_inheritance(listener);
-        let is_exposed = self.tls.is_none() && !is_loopback_host(&address.ip().to_string());
+        let is_exposed = self.tls.is_none() && !self.sockets.is_loopback();
         if has_login && is_exposed {
             tracing::warn!(
                 "the schema registry takes passwords and tokens from other machines without TLS, \
@@ -70,11 +66,11 @@ impl RegistryPort {
     /// Serves until `serving` stops. Returns the URL at which this machine reaches the registry.
     pub(crate) fn serve(self, parts: RegistryParts, serving: &Shutdown) -> String {
         let parts = Arc::new(parts);
-        let Self { listener, address, tls, guard } = self;
+        let Self { sockets, tls, guard } = self;
         if let Some(acceptor) = &tls {
             parts.metrics.certificates.watch(REGISTRY, acceptor, &parts.problems, serving);
         }
-        let _ = parts.schemas.address.set(address);
+        let _ = parts.schemas.address.set(sockets.address());
         let limits = ConnectionLimits {
             connections_max: REGISTRY_CONNECTIONS_MAX,
             connections_per_ip_max: REGISTRY_CONNECTIONS_MAX / 2,
@@ -88,7 +84,7 @@ impl RegistryPort {
             ..ServerOptions::default()
         };
         let api = RegistryApi { parts: parts.clone(), logins: HttpLogins::new(guard) };
-        let listener = Listener::new(listener, limits, LimitKeys::NONE);
+        let listener = Listener::new(sockets, limits, LimitKeys::NONE);
         let listener = listener.within(parts.descriptors.clients.clone());
         serving.spawn(http::serve(listener, Arc::new(api), options, serving.clone()));
         parts.schemas.url(&parts.config, "localhost").unwrap_or_default()

@@ -6,6 +6,7 @@
 
 mod coordinators;
 mod departures;
+mod identity;
 mod metadata;
 mod offsets;
 mod pinned;
@@ -31,6 +32,7 @@ use parking_lot::Mutex;
 use tokio::time::timeout;
 
 pub use coordinators::CoordinatorKind;
+use identity::ClusterIdentity;
 pub use metadata::{BrokerNode, ClusterMetadata, PartitionMetadata, TopicMetadata};
 pub use offsets::{
     EARLIEST_TIMESTAMP, EpochQuery, Isolation, LATEST_TIMESTAMP, ListedOffset, OffsetAnswer,
@@ -87,6 +89,7 @@ struct Inner {
     bootstrap: Vec<String>,
     options: ClusterOptions,
     metadata: ArcSwap<ClusterMetadata>,
+    identity: ClusterIdentity,
     pinned: Option<Pinned>,
     /// Serializes metadata requests, so that concurrent updates of `metadata` do not overwrite each
     /// other. Each caller still sends its own request.
@@ -108,16 +111,22 @@ impl Cluster {
         options: ClusterOptions,
     ) -> Result<Self, ClientError> {
         let bootstrap = bootstrap.iter().map(|address| address.as_ref().to_owned()).collect();
-        let cluster = Self::new(bootstrap, options, None);
+        let cluster = Self::new(bootstrap, options, None, None);
         cluster.refresh(&[]).await?;
         Ok(cluster)
     }
 
-    fn new(bootstrap: Vec<String>, options: ClusterOptions, pinned: Option<Pinned>) -> Self {
+    fn new(
+        bootstrap: Vec<String>,
+        options: ClusterOptions,
+        id: Option<String>,
+        pinned: Option<Pinned>,
+    ) -> Self {
         let inner = Inner {
             bootstrap,
             options,
             metadata: ArcSwap::default(),
+            identity: ClusterIdentity::new(id),
             pinned,
             refreshing: tokio::sync::Mutex::default(),
             waits: Waits::default(),
@@ -129,6 +138,14 @@ impl Cluster {
     /// a connection in order, so slow requests need another lane than urgent ones.
     pub fn new_lane(&self) -> Self {
         Self { inner: Arc::clone(&self.inner), slots: Arc::default() }
+    }
+
+    /// A client of the same cluster that shares nothing with this one.
+    pub async fn connect_again(&self) -> Result<Self, ClientError> {
+        let Inner { bootstrap, options, identity, .. } = &*self.inner;
+        let cluster = Self::new(bootstrap.clone(), options.clone(), identity.id().cloned(), None);
+        cluster.refresh(&[]).await?;
+        Ok(cluster)
     }
 
     pub fn options(&self) -> &ClusterOptions {
@@ -204,15 +221,19 @@ impl Cluster {
         if let Some(pinned) = &self.inner.pinned {
             let connection = connection.await?;
             let response = connection.send(&request).await?;
-            return pinned.merge(&self.inner.metadata, connection.address(), &response, all_topics);
+            let Inner { identity, metadata, .. } = &*self.inner;
+            pinned.check(identity, connection.address(), &response)?;
+            return Ok(pinned.merge(metadata, &response, all_topics));
         }
         let _one_at_a_time = self.inner.refreshing.lock().await;
         let _waiting = self.waiting("a connection to any broker");
         let connection = connection.await?;
-        let _waiting = self.waiting(format!("metadata from {}", connection.address()));
+        let address = connection.address().to_owned();
+        let _waiting = self.waiting(format!("metadata from {address}"));
         let response = self.send_hedged(connection, &request).await?;
         let error = ErrorCode::from_code(response.error_code);
         ClientError::check(|| "Metadata".to_owned(), error, None::<&str>)?;
+        self.inner.identity.check(&address, response.cluster_id.as_deref())?;
         let metadata = Arc::new(self.metadata().updated(&response, all_topics));
         self.inner.metadata.store(Arc::clone(&metadata));
         Ok(metadata)
@@ -298,6 +319,17 @@ impl Cluster {
         self.open(&self.address(broker)?).await
     }
 
+    /// Likewise, to the address of one of the brokers and with other options.
+    pub async fn own_connection_to(
+        &self,
+        address: &str,
+        options: &ClientOptions,
+    ) -> Result<Connection, ClientError> {
+        let connection = Connection::connect(address, options).await?;
+        self.inner.identity.verify(&connection).await?;
+        Ok(connection)
+    }
+
     fn address(&self, broker: BrokerId) -> Result<String, ClientError> {
         let address = self.inner.metadata.load().brokers.get(&broker).map(BrokerNode::address);
         address.ok_or(ClientError::UnknownBroker { broker: broker.0 })
@@ -321,19 +353,19 @@ impl Cluster {
     async fn open(&self, address: &str) -> Result<Connection, ClientError> {
         let options = &self.inner.options.client;
         let Some(pinned) = &self.inner.pinned else {
-            return Connection::connect(address, options).await;
+            return self.own_connection_to(address, options).await;
         };
         let connect = Connection::connect_once(address, options);
         let connection = pinned.refused_logins.attempt(address, connect).await?;
-        pinned.verify(&connection).await?;
+        self.inner.identity.verify(&connection).await.map_err(pinned::as_outage)?;
         Ok(connection)
     }
 
     /// Returns a connection to any broker: an open one that is not stalled, else the first that
     /// succeeds among the known brokers, then the bootstrap servers. Starts the next attempt when
     /// the previous one fails or is slow. Fails with `NoBootstrapServer` if none succeeds, unless
-    /// retrying cannot help: an invalid address, a refused login, or a TLS failure on first
-    /// contact.
+    /// retrying cannot help: an invalid address, a refused login, a TLS failure on first contact, or
+    /// another cluster at the bootstrap servers.
     pub async fn any_connection(&self) -> Result<Connection, ClientError> {
         if let Some(pinned) = &self.inner.pinned {
             return self.preferred_connection(pinned).await;
@@ -361,7 +393,7 @@ impl Cluster {
         let mut attempts = attempts.into_iter();
         let mut under_way = FuturesUnordered::new();
         let mut reason = "none is configured".to_owned();
-        let mut tls_failure = None;
+        let (mut tls_failure, mut stranger) = (None, None);
         // A server that hangs must not block the attempts to reach the others.
         loop {
             let more = attempts.next();
@@ -382,6 +414,7 @@ impl Cluster {
                 Some(Some(Err(error @ ClientError::NoToken { .. }))) => return Err(error),
                 // Only this server's certificate may be wrong.
                 Some(Some(Err(error @ ClientError::Tls { .. }))) => tls_failure = Some(error),
+                Some(Some(Err(error))) if self.is_replaced(&error) => stranger = Some(error),
                 Some(Some(Err(error))) => reason = error.to_string(),
                 Some(None) if is_last => break,
                 Some(None) | None => {}
@@ -389,7 +422,12 @@ impl Cluster {
         }
         // A TLS failure is final only on first contact. Later, another broker may come back.
         let tls_failure = tls_failure.filter(|_| metadata.brokers.is_empty());
-        Err(tls_failure.unwrap_or(ClientError::NoBootstrapServer { reason }))
+        Err(stranger.or(tls_failure).unwrap_or(ClientError::NoBootstrapServer { reason }))
+    }
+
+    /// Whether `error` says that a bootstrap server now belongs to another cluster.
+    fn is_replaced(&self, error: &ClientError) -> bool {
+        matches!(error, ClientError::OtherCluster { address, .. } if self.inner.bootstrap.contains(address))
     }
 
     /// Returns the connection to the controller, or to any broker if the controller is unknown or

@@ -131,8 +131,10 @@ pub struct UnreachableBroker {
 pub struct CoordinatorReport {
     pub id: u64,
     pub address: String,
-    /// Why it does not answer; `None` if it answers that it is stalled.
+    /// Why it does not answer; `None` if it does, and is missing or else stalled.
     pub failure: Option<String>,
+    /// Whether it answers clients, but it and a leader do not hear each other.
+    pub is_missing: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -57,6 +57,7 @@ pub enum HealthProblem {
     Backlog(BacklogReport),
     CoordinatorDown { id: u64, address: String },
     CoordinatorStalled { id: u64, address: String },
+    CoordinatorMissing { id: u64, address: String },
     CoordinatorsUnknown,
     Retention(LossWarning),
     LossesUnknown,
@@ -95,6 +96,7 @@ impl HealthProblem {
             Self::Backlog(_) => "backlog",
             Self::CoordinatorDown { .. } => "coordinator_down",
             Self::CoordinatorStalled { .. } => "coordinator_stalled",
+            Self::CoordinatorMissing { .. } => "coordinator_missing",
             Self::CoordinatorsUnknown => "coordinators_unknown",
             Self::Retention(LossWarning::Lost { .. }) => "group_lost_records",
             Self::Retention(LossWarning::AtRisk { .. }) => "group_at_risk",
@@ -165,6 +167,9 @@ impl fmt::Display for HealthProblem {
             }
             Self::CoordinatorStalled { id, address } => {
                 write!(f, "coordinator {id} at {address} does not keep up")
+            }
+            Self::CoordinatorMissing { id, address } => {
+                write!(f, "coordinator {id} at {address} runs, but is missing from its ensemble")
             }
             Self::CoordinatorsUnknown => f.write_str(
                 "no broker says whether all coordinators work (that takes a running broker, and \
@@ -308,8 +313,9 @@ impl HealthReport {
 
 /// What is wrong with the members of the ensemble. The brokers work while a majority does.
 pub async fn coordinator_problems(admin: &Admin) -> Vec<HealthProblem> {
-    let problem = |CoordinatorReport { id, address, failure }| match failure {
+    let problem = |CoordinatorReport { id, address, failure, is_missing }| match failure {
         Some(_) => HealthProblem::CoordinatorDown { id, address },
+        None if is_missing => HealthProblem::CoordinatorMissing { id, address },
         None => HealthProblem::CoordinatorStalled { id, address },
     };
     match history::troubled_coordinators(admin.cluster(), ANSWER_TIMEOUT).await {

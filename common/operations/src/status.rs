@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use ottla_common::kafka_client::ClientError;
+use ottla_common::net::host_port;
 use ottla_common::types::{BrokerId, TopicPartition};
 use ottla_moves::requests::MoveReply;
 use ottla_protocol::{metadata_age, open_listeners};
@@ -139,7 +140,7 @@ impl ClusterStatus {
             warnings.extend(is_cordoned.err().map(|error| error.to_string()));
             brokers.push(BrokerStatus {
                 id,
-                address: Some(format!("{}:{}", broker.host, broker.port)),
+                address: Some(host_port(&broker.host, broker.port)),
                 rack: broker.rack.as_ref().map(ToString::to_string),
                 is_controller: id == cluster.controller_id,
                 state,

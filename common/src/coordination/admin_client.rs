@@ -16,6 +16,7 @@ use super::protocol::{
     ClientHello, CoordinationError, FRAME_SIZE_MAX, PREAMBLE, PROTOCOL_VERSION, ServerHello,
     SessionRequest,
 };
+use crate::net;
 use crate::tls::Stream;
 use crate::types::{MemberId, Zxid};
 
@@ -39,6 +40,8 @@ pub enum AdminError {
     /// The response does not match the request.
     #[error("the response does not match the request")]
     WrongAnswer,
+    #[error("the address leads to a member of another ensemble")]
+    OtherEnsemble,
 }
 
 #[derive(Debug)]
@@ -63,8 +66,9 @@ impl AdminClient {
         login: &CoordinatorLogin,
         timeout: Duration,
     ) -> Result<Self, AdminError> {
+        let address = net::resolve(address).await.map_err(CodecError::from)?;
         let opening = async {
-            let stream = login.dial(address).await.map_err(CodecError::from)?;
+            let stream = login.dial(&address).await.map_err(CodecError::from)?;
             let (read, member_id) = (BytesMut::new(), MemberId(0));
             let mut client = Self { member_id, stream, read, next_xid: 0, timeout };
             client.hello(login).await?;
@@ -76,6 +80,24 @@ impl AdminClient {
             Ok(client)
         };
         tokio::time::timeout(timeout, opening).await.map_err(|_| AdminError::TimedOut)?
+    }
+
+    /// Likewise, at an address that `ensemble` lists. Behind a forwarded port or in a container,
+    /// such an address may lead to another ensemble.
+    pub async fn connect_listed(
+        address: &str,
+        ensemble: &Members,
+        login: &CoordinatorLogin,
+        timeout: Duration,
+    ) -> Result<Self, AdminError> {
+        let mut client = Self::connect_as(address, login, timeout).await?;
+        // A member has no ID until it has joined.
+        if let Some(expected) = &ensemble.cluster_id
+            && client.members().await?.cluster_id.is_some_and(|found| found != *expected)
+        {
+            return Err(AdminError::OtherEnsemble);
+        }
+        Ok(client)
     }
 
     async fn hello(&mut self, login: &CoordinatorLogin) -> Result<(), AdminError> {

@@ -8,10 +8,8 @@
 
 use std::io;
 
-use tokio::net::TcpStream;
-
 use super::protocol::DigestCredential;
-use crate::net::host_of;
+use crate::net::ResolvedAddress;
 use crate::tls::properties::SslProperties;
 use crate::tls::{Connector, Stream};
 
@@ -59,13 +57,12 @@ impl CoordinatorLogin {
             || self.tls.as_ref().is_some_and(|tls| tls.options().key_store.is_some())
     }
 
-    /// Connects to `host:port`. The caller limits the duration.
-    pub async fn dial(&self, address: &str) -> io::Result<Stream> {
-        let socket = TcpStream::connect(address).await?;
-        socket.set_nodelay(true)?;
+    /// Connects to a member. The caller limits the duration.
+    pub async fn dial(&self, address: &ResolvedAddress) -> io::Result<Stream> {
+        let socket = address.connect().await?;
         match &self.tls {
             None => Ok(Stream::Plain(socket)),
-            Some(tls) => Ok(Box::pin(tls.connect(host_of(address), socket)).await?),
+            Some(tls) => Ok(Box::pin(tls.connect(address.host(), socket)).await?),
         }
     }
 }

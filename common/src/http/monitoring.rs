@@ -100,10 +100,10 @@ pub struct HttpAccess {
 }
 
 impl HttpAccess {
-    /// For a server that listens on `address`. `token` is `http.auth.token`.
-    pub fn new(token: Option<Secret>, address: SocketAddr, mode: &ProtectedMode) -> Self {
+    /// For a server that listens on `addresses`. `token` is `http.auth.token`.
+    pub fn new(token: Option<Secret>, addresses: &[SocketAddr], mode: &ProtectedMode) -> Self {
         let (name, has_login) = (protected_mode::HTTP, token.is_some());
-        Self { token, guard: mode.guard(GuardedListener { name, address, has_login }), tls: None }
+        Self { token, guard: mode.guard(GuardedListener { name, addresses, has_login }), tls: None }
     }
 
     /// Serves HTTPS if there is a key store, which is read now.
@@ -304,7 +304,7 @@ mod tests {
     fn monitor(token: Option<&str>) -> Monitor {
         let token = token.map(|token| Secret::new(token.to_owned()));
         let address = "0.0.0.0:1".parse().unwrap();
-        let access = HttpAccess::new(token, address, &ProtectedMode::default());
+        let access = HttpAccess::new(token, &[address], &ProtectedMode::default());
         Monitor::new(Arc::new(Ailing), access)
     }
 
@@ -349,10 +349,10 @@ mod tests {
         let fixtures = concat!(env!("CARGO_MANIFEST_DIR"), "/src/tls/fixtures");
         let store = |name| Some(Store::file(format!("{fixtures}/{name}")));
         let bound = crate::net::bind("127.0.0.1:0").await.unwrap();
-        let address = bound.local_addr().unwrap();
+        let address = bound.address();
         let limits =
             ConnectionLimits { connections_max: 9, connections_per_ip_max: 9, loopback_reserve: 0 };
-        let access = HttpAccess::new(None, address, &ProtectedMode::default());
+        let access = HttpAccess::new(None, &[address], &ProtectedMode::default());
         let (access, shutdown) = (access.with_tls(store("server.pem")).unwrap(), Shutdown::new());
         let listener = Listener::new(bound, limits, LimitKeys::NONE);
         shutdown.spawn(serve(listener, Arc::new(Ailing), access, shutdown.clone()));

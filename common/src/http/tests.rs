@@ -45,7 +45,7 @@ async fn start(echo: Arc<Echo>) -> SocketAddr {
 async fn start_with_limit(echo: Arc<Echo>, body_size_max: usize) -> SocketAddr {
     let bound = crate::net::bind("127.0.0.1:0").await.unwrap();
     let listener = Listener::new(bound, ConnectionLimits::NONE, LimitKeys::NONE);
-    let address = listener.local_addr().unwrap();
+    let address = listener.sockets().address();
     let hosts = Hosts::named(&["Own.example:8081".to_owned()]);
     let options = ServerOptions { hosts, body_size_max, ..ServerOptions::default() };
     tokio::spawn(serve(listener, echo, options, Shutdown::new()));

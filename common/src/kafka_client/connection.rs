@@ -20,7 +20,6 @@ use ottla_protocol::request::{ApiRequest, encode_request};
 use ottla_protocol::response::{decode_header, decode_response};
 use ottla_protocol::wire::{Decode, KafkaString, Reader, Segment, WireError};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::timeout;
 
@@ -29,6 +28,8 @@ use super::security::explain_tls_failure;
 use super::transport::{End, Shared, Unanswered};
 use super::versions::ApiVersionRanges;
 use super::{ClientOptions, login_backoff};
+use crate::net::{self, ResolvedAddress};
+use crate::tasks;
 use crate::tls::Stream;
 
 /// How often a login is repeated that the broker refuses only because of the rate of logins.
@@ -97,15 +98,16 @@ impl Connection {
 
     async fn connect_in_time(address: &str, options: &ClientOptions) -> Result<Self, ClientError> {
         let timeout_ms = options.connect_timeout_ms;
+        let resolved = resolve(address).await?;
+        let open = || open(address, &resolved, options);
         let connect = async {
-            let first = Self::from_stream(open(address, options).await?, address, options).await;
+            let first = Self::from_stream(open().await?, address, options).await;
             let first = first.map_err(explain_tls_failure);
             match first {
                 // Some servers close the connection when they do not know the version of
                 // ApiVersions.
                 Err(ClientError::Disconnected { .. }) => {
-                    let stream = open(address, options).await?;
-                    Self::negotiate(stream, address, options, &[0]).await
+                    Self::negotiate(open().await?, address, options, &[0]).await
                 }
                 first => first,
             }
@@ -200,6 +202,16 @@ impl Connection {
     /// Closes it. Requests in flight fail.
     pub fn close(&self) {
         self.inner.shared.fail("the connection was closed");
+    }
+
+    /// Closes it when `event` completes, which gives the reason. Does not keep it open until then.
+    pub fn close_on(&self, event: impl Future<Output = String> + Send + 'static) {
+        let shared = Arc::clone(&self.inner.shared);
+        tasks::spawn(async move {
+            if let Some(reason) = shared.stop.run_until_cancelled(event).await {
+                shared.fail(&reason);
+            }
+        });
     }
 
     /// The API versions that the broker supports.
@@ -387,20 +399,26 @@ fn decode_api_versions(frame: Bytes, version: i16) -> Result<ApiVersionsResponse
     ApiVersionsResponse::decode(&mut reader, version)
 }
 
-/// Opens a connection to `host:port`, trying all addresses of the host.
-async fn open(address: &str, options: &ClientOptions) -> Result<Stream, ClientError> {
+async fn resolve(address: &str) -> Result<ResolvedAddress, ClientError> {
     let valid = address.rsplit_once(':').is_some_and(|(host, port)| {
         !host.is_empty() && port.parse::<u16>().is_ok_and(|port| port > 0)
     });
     if !valid {
         return Err(ClientError::InvalidAddress { address: address.to_owned() });
     }
-    let failed = |error: std::io::Error| ClientError::Connect {
-        address: address.to_owned(),
-        reason: error.to_string(),
-    };
-    let stream = TcpStream::connect(address).await.map_err(failed)?;
-    stream.set_nodelay(true).map_err(failed)?;
+    net::resolve(address).await.map_err(|error| connect_error(address, &error))
+}
+
+fn connect_error(address: &str, error: &std::io::Error) -> ClientError {
+    ClientError::Connect { address: address.to_owned(), reason: error.to_string() }
+}
+
+async fn open(
+    address: &str,
+    resolved: &ResolvedAddress,
+    options: &ClientOptions,
+) -> Result<Stream, ClientError> {
+    let stream = resolved.connect().await.map_err(|error| connect_error(address, &error))?;
     // Boxed, since the state of a handshake is large.
     Box::pin(options.security.secure(address, stream)).await
 }

@@ -15,6 +15,12 @@ pub enum ClientError {
     /// The broker and this client do not accept each other's TLS settings.
     #[error("cannot connect to broker {address}: {reason}")]
     Tls { address: String, reason: String },
+    /// The address leads to another cluster than the one that the client has bootstrapped from.
+    #[error(
+        "{address} belongs to cluster {found:?}, not to {expected:?}; a forwarded port needs a \
+         listener that advertises the forwarded address"
+    )]
+    OtherCluster { address: String, found: String, expected: String },
     /// There is no valid token, and the identity provider is unavailable.
     #[error("{reason}")]
     NoToken { reason: String },

@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_common::net::ListeningSockets;
 use ottla_common::shutdown::Shutdown;
 use ottla_common::tasks;
 use ottla_common::types::{MemberId, Uuid};
 use parking_lot::Mutex;
-use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, Semaphore};
 use tokio_util::task::AbortOnDropHandle;
@@ -33,7 +33,7 @@ const FLUSH_DELAY: Duration = Duration::from_millis(1);
 #[derive(Debug)]
 pub struct NetworkOptions {
     /// Accepts the connections of other members.
-    pub listener: TcpListener,
+    pub listener: ListeningSockets,
     /// The secret shared by all members. If empty, members trust everyone who can reach them.
     pub key: Arc<[u8]>,
     pub security: PeerSecurity,

@@ -25,12 +25,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_common::log_throttle::KeyedLogThrottle;
+use ottla_common::net::ListeningSockets;
 use ottla_common::shutdown::Shutdown;
 use ottla_common::types::{MemberId, Uuid};
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::net::TcpListener;
 use tokio_util::task::AbortOnDropHandle;
 
 use self::handshake::OlderMembers;
@@ -135,7 +135,7 @@ impl<M: WireMessage, R: Receiver<M>> Peers<M, R> {
     /// [`Peers::set_members`].
     pub(crate) fn start(
         options: PeerOptions,
-        listener: TcpListener,
+        listener: ListeningSockets,
         receiver: Arc<R>,
         shutdown: &Shutdown,
     ) -> Self {

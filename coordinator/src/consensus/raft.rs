@@ -549,6 +549,7 @@ impl Raft {
             state: progress.state_name(),
             acked_ms: progress.acked_ms,
             is_alive: progress.is_alive(self.now_ms, self.config.election_timeout_ms),
+            silent_ms: self.now_ms.saturating_sub(progress.acked_ms.unwrap_or(progress.since_ms)),
         });
         RaftStatus {
             role,

@@ -176,11 +176,11 @@ impl Service {
     /// The members of the ensemble, as known to this member.
     pub fn members(&self) -> Members {
         let log = self.ensemble.status();
+        let progress = |id: MemberId| log.progress.iter().find(|progress| progress.member_id == id);
         let acknowledged = |id: MemberId| {
             let own =
                 (log.role == Role::Leader && id == self.member_id()).then_some(log.last_index);
-            let progress = log.progress.iter().find(|progress| progress.member_id == id);
-            own.or(progress.map(|progress| progress.match_index)).map(zxid_of)
+            own.or(progress(id).map(|progress| progress.match_index)).map(zxid_of)
         };
         let members = log.membership.members.iter().map(|(id, member)| {
             let info = MemberInfo {
@@ -189,6 +189,7 @@ impl Service {
                 peer_address: member.peer_address.clone(),
                 client_address: member.client_address.clone(),
                 acknowledged: acknowledged(*id),
+                silent_ms: progress(*id).map(|progress| progress.silent_ms),
             };
             (*id, info)
         });
@@ -231,6 +232,7 @@ impl Service {
         MemberFigures {
             role: role.to_owned(),
             is_stalled: self.ensemble.is_stalled(),
+            is_leaderless: self.is_leaderless(),
             term: log.term,
             first: zxid(log.first_index),
             committed: zxid(log.committed_index),

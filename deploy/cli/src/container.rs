@@ -19,9 +19,9 @@ use clap::CommandFactory;
 use ottla_common::config::{ConfigError, Settings};
 use ottla_common::container::health::HealthSocket;
 use ottla_common::container::{ServerKind, data_dirs};
+use ottla_common::net;
 use ottla_metadata::config::broker::{Environment, environment};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 
 use crate::commands::Arguments;
 
@@ -64,8 +64,10 @@ pub(crate) fn run(line: &[OsString]) -> anyhow::Result<()> {
 
 /// Sends a text to a server that answers and then closes the connection.
 async fn exchange(address: &str, request: &str) -> anyhow::Result<String> {
+    let resolved =
+        net::resolve(address).await.with_context(|| format!("cannot reach {address}"))?;
     let exchanged = tokio::time::timeout(RESPONSE_TIMEOUT, async {
-        let (mut stream, mut response) = (TcpStream::connect(address).await?, Vec::new());
+        let (mut stream, mut response) = (resolved.connect().await?, Vec::new());
         stream.write_all(request.as_bytes()).await?;
         stream.take(RESPONSE_SIZE_MAX).read_to_end(&mut response).await?;
         std::io::Result::Ok(String::from_utf8_lossy(&response).into_owned())

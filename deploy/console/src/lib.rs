@@ -27,11 +27,10 @@ mod viewer;
 mod visit;
 
 use std::io;
-use std::net::TcpListener;
 use std::sync::Arc;
 
 use ottla_common::http::{self, Hosts, ServerOptions};
-use ottla_common::net::{ConnectionLimits, LimitKeys, Listener};
+use ottla_common::net::{ConnectionLimits, LimitKeys, Listener, ListeningSockets};
 use ottla_common::scram::random_salt;
 use ottla_common::shutdown::Shutdown;
 use tokio::runtime::{Builder, Runtime};
@@ -52,8 +51,8 @@ impl Drop for RunningConsole {
 }
 
 /// Serves the console. It needs no cluster to start, and says so on its pages while there is none.
-pub fn start(listener: TcpListener, options: ConsoleOptions) -> io::Result<RunningConsole> {
-    let mut address = listener.local_addr()?;
+pub fn start(sockets: ListeningSockets, options: ConsoleOptions) -> io::Result<RunningConsole> {
+    let mut address = sockets.address();
     if address.ip().is_unspecified() {
         address.set_ip(std::net::Ipv4Addr::LOCALHOST.into());
     }
@@ -68,11 +67,9 @@ pub fn start(listener: TcpListener, options: ConsoleOptions) -> io::Result<Runni
     let (serving, polling) =
         (console.runtimes[0].handle().clone(), console.runtimes[1].handle().clone());
     let _entered = serving.enter();
-    listener.set_nonblocking(true)?;
     let limits =
         ConnectionLimits { connections_max: limits::CONNECTIONS_MAX, ..ConnectionLimits::NONE };
-    let listener =
-        Listener::new(tokio::net::TcpListener::from_std(listener)?, limits, LimitKeys::NONE);
+    let listener = Listener::new(sockets.into_current_runtime()?, limits, LimitKeys::NONE);
     let server = ServerOptions {
         tls: options.tls.clone(),
         hosts: Hosts::named(&options.hosts),

@@ -245,6 +245,20 @@ impl Viewer {
     }
 
     async fn read(&self, reader: &mut Option<SnapshotReader>) -> Result<Snapshot, ClientError> {
+        let read = self.read_from(reader).await;
+        // The bootstrap servers decide which cluster is shown, and may lead to a new one by now.
+        if matches!(read, Err(ClientError::OtherCluster { .. })) {
+            *reader = None;
+            self.admin.lock().take();
+            self.registry.lock().take();
+        }
+        read
+    }
+
+    async fn read_from(
+        &self,
+        reader: &mut Option<SnapshotReader>,
+    ) -> Result<Snapshot, ClientError> {
         let reader = match reader {
             Some(reader) => reader,
             None => {

@@ -121,7 +121,7 @@ impl Provider {
         let bound = net::bind("127.0.0.1:0").await.unwrap();
         let listener = Listener::new(bound, ConnectionLimits::NONE, LimitKeys::NONE);
         let provider = Arc::new(Self {
-            issuer: format!("http://{}", listener.local_addr().unwrap()),
+            issuer: format!("http://{}", listener.sockets().address()),
             state: Mutex::new(State { lifetime_s: 3600, ..State::default() }),
             gate: tokio::sync::Mutex::default(),
         });

@@ -19,7 +19,7 @@ use ottla_diagnostics::report::{
 };
 use ottla_diagnostics::series::Growth;
 use ottla_diagnostics::wire;
-use ottla_metadata::ensemble::{TroubledMember, survey};
+use ottla_metadata::ensemble::{MemberTrouble, TroubledMember, survey};
 use ottla_protocol::messages::describe_cluster::DescribeClusterRequest;
 use ottla_storage::dir::log_dirs::LogDir;
 
@@ -155,15 +155,23 @@ fn report(context: &Context, query: &HistoryQuery) -> HistoryReport {
     report
 }
 
-/// The coordinators that are silent or stalled, for a client that may describe the cluster.
+/// The coordinators that are in trouble, for a client that may describe the cluster.
 async fn coordinators(context: &Context) -> Option<Vec<CoordinatorReport>> {
     if !context.is_authorized_unaudited(Operation::Describe, Resource::Cluster) {
         return None;
     }
     let admin = &context.parts.admin;
     let troubled = survey(&admin.coordinator_addresses(), admin.coordinator_login()).await?;
-    let report =
-        |TroubledMember { id, address, failure }| CoordinatorReport { id: id.0, address, failure };
+    let report = |TroubledMember { id, address, trouble }| {
+        let report = CoordinatorReport { id: id.0, address, ..CoordinatorReport::default() };
+        match trouble {
+            MemberTrouble::NoAnswer(reason) => {
+                CoordinatorReport { failure: Some(reason), ..report }
+            }
+            MemberTrouble::Stalled => report,
+            MemberTrouble::Missing => CoordinatorReport { is_missing: true, ..report },
+        }
+    };
     Some(troubled.into_iter().map(report).collect())
 }
 

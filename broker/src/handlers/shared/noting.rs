@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use ottla_common::acl::{Access, ResourceType};
+use ottla_common::net::host_port;
 use ottla_common::types::TopicId;
 use ottla_diagnostics::flows::{Transfer, Visitor};
 use ottla_diagnostics::incidents::Incident;
@@ -45,7 +46,7 @@ pub(crate) fn note_request(
     }
     let own = image.brokers.get(&parts.broker_id).filter(|_| kind == IncidentKind::Bootstrapped);
     let endpoint = own.and_then(|broker| broker.endpoint(&connection.listener));
-    let advertised = endpoint.map(|end| format!("{}:{}", end.host, end.port)).unwrap_or_default();
+    let advertised = endpoint.map(|end| host_port(&end.host, end.port)).unwrap_or_default();
     let client = &connection.visitor(header.client_id.as_deref()).name;
     parts.metrics.history.note(Incident::new(kind, client, &advertised));
 }

@@ -1,6 +1,6 @@
 //! Links that mirror another cluster. Only Ottla's brokers have them.
 
-use ottla_common::kafka_client::{ClientError, ClientOptions, Connection};
+use ottla_common::kafka_client::{ClientError, ClientOptions};
 use ottla_common::mirror::requests::{MirrorReply, MirrorRequest, PromoteLimits, UNKNOWN_REQUEST};
 use ottla_common::mirror::status::LinkStatus;
 use ottla_protocol::error_code::ErrorCode;
@@ -79,7 +79,7 @@ impl Admin {
         // A connection of its own, since other requests would wait behind this one.
         let connect = || async {
             let shared = self.cluster.any_connection().await?;
-            Connection::connect(shared.address(), &options).await
+            self.cluster.own_connection_to(shared.address(), &options).await
         };
         let connection = self.cluster.retry(connect).await?;
         reply("mirror", &connection.send(&request.wrap()).await?)

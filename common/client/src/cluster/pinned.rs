@@ -1,25 +1,25 @@
 //! A client that is pinned to one cluster ID, for work that runs unattended for months, such as a
 //! mirror. A cluster that was built again at the same addresses must neither receive its writes nor
-//! supply offsets, so every connection and every metadata response is checked.
+//! supply offsets. The client waits for the right one, where others fail.
 //!
 //! Such a client asks the same broker until that fails or the caller calls
 //! [`Cluster::ask_elsewhere`], so that its view does not alternate between those of two brokers.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
 use ottla_common::kafka_client::{ClientError, Connection};
-use ottla_protocol::messages::metadata::{MetadataRequest, MetadataResponse};
+use ottla_protocol::messages::metadata::MetadataResponse;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::identity::{ClusterIdentity, without_metadata};
 use super::refused_logins::RefusedLogins;
 use super::{BrokerNode, Cluster, ClusterMetadata, ClusterOptions};
 
 #[derive(Default)]
 pub(super) struct Pinned {
-    cluster_id: OnceLock<String>,
     /// Selects the broker for the requests that any broker could answer.
     preferred: AtomicUsize,
     /// Locked while a response is merged. The requests run concurrently, since a slow listing of
@@ -32,8 +32,7 @@ impl Cluster {
     /// A client of the cluster with this ID, or with `None` of the first that answers. It connects
     /// on demand, and knows no brokers before the first [`Cluster::refresh`].
     pub fn pinned(bootstrap: Vec<String>, options: ClusterOptions, id: Option<String>) -> Self {
-        let cluster_id = id.map(OnceLock::from).unwrap_or_default();
-        Self::new(bootstrap, options, Some(Pinned { cluster_id, ..Pinned::default() }))
+        Self::new(bootstrap, options, id, Some(Pinned::default()))
     }
 
     /// When a pinned client last accepted metadata.
@@ -77,43 +76,42 @@ impl Pinned {
         self.preferred.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Fails if a new connection leads to another cluster.
-    pub(super) async fn verify(&self, connection: &Connection) -> Result<(), ClientError> {
-        if self.cluster_id.get().is_none() {
-            return Ok(());
-        }
-        let request = MetadataRequest { topics: Some(Vec::new()), ..MetadataRequest::default() };
-        self.check(connection.address(), connection.send(&request).await?.cluster_id.as_deref())
-    }
-
-    fn check(&self, address: &str, found: Option<&str>) -> Result<(), ClientError> {
-        let reason = match found.filter(|found| !found.is_empty()) {
-            None => "it has no metadata yet".to_owned(),
-            Some(found) => match self.cluster_id.get_or_init(|| found.to_owned()) {
-                expected if expected == found => return Ok(()),
-                expected => format!("it belongs to cluster {found:?}, not to {expected:?}"),
-            },
+    /// Fails, and moves on to the next broker, unless the response describes the right cluster.
+    pub(super) fn check(
+        &self,
+        identity: &ClusterIdentity,
+        address: &str,
+        response: &MetadataResponse,
+    ) -> Result<(), ClientError> {
+        // A broker that is still starting lists no brokers, and would report all topics as missing.
+        let found = response.cluster_id.as_deref();
+        let checked = match found.filter(|id| !id.is_empty() && !response.brokers.is_empty()) {
+            None => Err(without_metadata(address)),
+            found => identity.check(address, found).map_err(as_outage),
         };
-        Err(ClientError::Connect { address: address.to_owned(), reason })
+        checked.inspect_err(|_| self.rotate())
     }
 
-    /// Merges the response of the broker at `address` into `cache`, and returns the result.
+    /// Merges a response into `cache`, and returns the result.
     pub(super) fn merge(
         &self,
         cache: &ArcSwap<ClusterMetadata>,
-        address: &str,
         response: &MetadataResponse,
         all_topics: bool,
-    ) -> Result<Arc<ClusterMetadata>, ClientError> {
-        // A broker that is still starting lists no brokers, and would report all topics as missing.
-        let found = response.cluster_id.as_deref().filter(|_| !response.brokers.is_empty());
-        self.check(address, found).inspect_err(|_| self.rotate())?;
+    ) -> Arc<ClusterMetadata> {
         let mut refreshed_at = self.refreshed_at.lock();
         let metadata = Arc::new(cache.load().updated(response, all_topics).without_failed_topics());
         cache.store(Arc::clone(&metadata));
         *refreshed_at = Some(Instant::now());
-        Ok(metadata)
+        metadata
     }
+}
+
+/// Makes the error about another cluster retriable: the right one may come back.
+pub(super) fn as_outage(error: ClientError) -> ClientError {
+    let ClientError::OtherCluster { address, found, expected } = error else { return error };
+    let reason = format!("it belongs to cluster {found:?}, not to {expected:?}");
+    ClientError::Connect { address, reason }
 }
 
 #[cfg(test)]
@@ -139,19 +137,22 @@ mod tests {
 
     #[test]
     fn only_the_first_cluster_that_answers_is_believed() {
-        let (pinned, cache) = (Pinned::default(), ArcSwap::default());
-        let merge = |id| pinned.merge(&cache, "a:1", &response(id, ErrorCode::None), false);
-        assert!(merge("").unwrap_err().to_string().contains("no metadata yet"));
-        merge("first").unwrap();
-        assert!(merge("second").unwrap_err().to_string().contains("belongs to cluster \"second\""));
-        assert_eq!(cache.load().cluster_id.as_deref(), Some("first"));
+        let (pinned, identity) = (Pinned::default(), ClusterIdentity::default());
+        let check = |id| pinned.check(&identity, "a:1", &response(id, ErrorCode::None));
+        assert!(check("").unwrap_err().to_string().contains("no metadata yet"));
+        check("first").unwrap();
+        let other = check("second").unwrap_err();
+        assert!(
+            other.is_retriable() && other.to_string().contains("belongs to cluster \"second\"")
+        );
+        assert_eq!(identity.id().unwrap(), "first");
         assert_eq!(pinned.preferred.load(Ordering::Relaxed), 2, "each refusal moves on");
     }
 
     #[test]
     fn a_topic_with_an_error_leaves_nothing_in_the_cache() {
         let (pinned, cache) = (Pinned::default(), ArcSwap::default());
-        let merge = |code| pinned.merge(&cache, "a:1", &response("id", code), false).unwrap();
+        let merge = |code| pinned.merge(&cache, &response("id", code), false);
         assert!(merge(ErrorCode::None).topic("t").is_some());
         let metadata = merge(ErrorCode::TopicAuthorizationFailed);
         assert_eq!((metadata.topic("t"), metadata.topic_error("t")), (None, None));

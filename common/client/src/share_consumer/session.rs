@@ -46,7 +46,7 @@ impl Session {
         let node = metadata.brokers.get(&broker);
         let address = node.ok_or(ClientError::UnknownBroker { broker: broker.0 })?.address();
         let _waiting = cluster.waiting(format!("a connection to broker {broker} at {address}"));
-        let connection = Connection::connect(&address, &cluster.options().client).await?;
+        let connection = cluster.own_connection(broker).await?;
         Ok(Self {
             connection,
             group: group.into(),

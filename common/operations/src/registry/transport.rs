@@ -1,5 +1,6 @@
 //! Carries requests to a registry: its addresses, the login, retries, and the registry's errors.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
@@ -11,6 +12,7 @@ use ottla_common::kafka_client::{ClientSecurity, SaslLogin, SaslMechanism};
 use ottla_common::net::{host_of, is_loopback_host};
 use ottla_common::text::{printable, with_causes};
 use ottla_common::tls::ConnectorOptions;
+use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::time::timeout;
 
@@ -18,6 +20,8 @@ use super::RegistryError;
 use ottla_client::cluster::{Backoff, Cluster};
 
 const CONTENT_TYPE: &str = "application/vnd.schemaregistry.v1+json";
+
+const ID_PATH: &str = "/v1/metadata/id";
 
 /// Room for a page of large schemas.
 const BODY_SIZE_MAX: usize = 32 << 20;
@@ -93,6 +97,11 @@ pub(super) struct Transport {
     /// The server that has answered last.
     current: AtomicUsize,
     pub is_discovered: bool,
+    /// The cluster whose brokers have named the servers. From here, a URL that they name may lead
+    /// to the registry of another one.
+    cluster_id: Option<String>,
+    /// The URLs that have been found to belong to `cluster_id`.
+    verified: Mutex<BTreeSet<String>>,
 }
 
 impl Transport {
@@ -104,7 +113,8 @@ impl Transport {
         let servers = urls.split(',').map(|url| server(url.trim(), &login));
         let servers = servers.collect::<Result<_, _>>()?;
         let http = HttpClient::new(tls, BODY_SIZE_MAX);
-        Ok(Self { http, servers, current: AtomicUsize::new(0), is_discovered: false })
+        let (current, verified) = Default::default();
+        Ok(Self { http, servers, current, is_discovered: false, cluster_id: None, verified })
     }
 
     pub(super) async fn discover(
@@ -135,7 +145,8 @@ impl Transport {
                 server.login = Login::Sasl(sasl.clone());
             }
         }
-        Ok(Some(Self { is_discovered: true, ..transport }))
+        let cluster_id = cluster.metadata().cluster_id.clone();
+        Ok(Some(Self { is_discovered: true, cluster_id, ..transport }))
     }
 
     pub(super) fn url(&self) -> &str {
@@ -153,7 +164,7 @@ impl Transport {
         let (mut backoff, mut retries, mut unreachable) = (Backoff::new(100, 1000), 0, 0);
         let mut index = self.current.load(Ordering::Relaxed);
         while let Some(server) = self.servers.get(index) {
-            match self.exchange(server, &method, path, &body).await {
+            match self.verified_exchange(server, &method, path, &body).await {
                 Ok(answer) if is_transient(answer.status.as_u16()) && retries < RETRIES => {
                     retries += 1;
                     tokio::time::sleep(backoff.next(fastrand::f64())).await;
@@ -170,6 +181,32 @@ impl Transport {
             index = (index + 1) % self.servers.len();
         }
         Err(RegistryError::InvalidUrl(String::new()))
+    }
+
+    /// Asks a discovered server for its cluster first. If it refuses that, returns the refusal.
+    async fn verified_exchange(
+        &self,
+        server: &Server,
+        method: &Method,
+        path: &str,
+        body: &Bytes,
+    ) -> Result<HttpAnswer, String> {
+        let is_verified = self.verified.lock().contains(&server.url);
+        if let Some(expected) = self.cluster_id.as_deref().filter(|_| !is_verified) {
+            let answer = self.exchange(server, &Method::GET, ID_PATH, &Bytes::new()).await?;
+            if !answer.status.is_success() && answer.status.as_u16() != 404 {
+                return Ok(answer);
+            }
+            let answer: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
+            match answer.pointer("/scope/clusters/kafka-cluster").and_then(Value::as_str) {
+                Some(found) if found == expected => self.verified.lock().insert(server.url.clone()),
+                Some(found) => {
+                    return Err(format!("it belongs to cluster {found:?}, not to {expected:?}"));
+                }
+                None => return Err(format!("it does not name its cluster at {ID_PATH}")),
+            };
+        }
+        self.exchange(server, method, path, body).await
     }
 
     async fn exchange(

@@ -151,11 +151,7 @@ impl Search {
     ) -> Result<(Connection, FetchResponse), ClientError> {
         let connection = match open.filter(|connection| !connection.is_closed()) {
             Some(connection) => connection,
-            None => {
-                let address = self.cluster.metadata().brokers.get(&leader).map(|it| it.address());
-                let address = address.ok_or(ClientError::UnknownBroker { broker: leader.0 })?;
-                Connection::connect(&address, &self.cluster.options().client).await?
-            }
+            None => self.cluster.own_connection(leader).await?,
         };
         // That is also the last version that names topics. Older ones leave tagged fields out.
         let request = self.request(asked, bytes_max);

@@ -1,10 +1,12 @@
 //! Opens a client's connection to a member and performs the handshake.
 
+use std::io;
 use std::time::Duration;
 
+use futures_util::stream::FuturesUnordered;
 use futures_util::{SinkExt, StreamExt};
 use tokio::io::AsyncWriteExt;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::codec::{Framed, FramedRead, FramedWrite};
 
 use super::super::codec::{CodecError, MessageCodec};
@@ -13,6 +15,7 @@ use super::super::protocol::{
     ClientHello, CoordinationError, PREAMBLE, PROTOCOL_VERSION, ServerFrame, ServerHello,
     SessionGrant,
 };
+use crate::net::{ResolvedAddress, SLOW_LOOKUP, resolve};
 use crate::tls::{StreamReader, StreamWriter};
 
 /// A connection after the handshake.
@@ -35,9 +38,23 @@ pub(crate) enum ConnectError {
     Refused { error: CoordinationError, members: Option<String> },
 }
 
+/// Resolves the first of `addresses`. While that is slow, the next ones are resolved too, and the
+/// earliest result is returned: one name that hangs must not cost the session.
+pub(crate) async fn first_resolved(
+    addresses: &[String],
+) -> Option<(String, io::Result<ResolvedAddress>)> {
+    let lookups = (0..).zip(addresses).map(|(rank, address)| async move {
+        if rank > 0 {
+            sleep(SLOW_LOOKUP * rank).await;
+        }
+        (address.clone(), resolve(address).await)
+    });
+    lookups.collect::<FuturesUnordered<_>>().next().await
+}
+
 /// Connects and performs the handshake. The member may be silent for at most `timeout`.
 pub(crate) async fn connect(
-    address: &str,
+    address: &ResolvedAddress,
     login: &CoordinatorLogin,
     hello: &ClientHello,
     timeout: Duration,

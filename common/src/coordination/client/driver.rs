@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, info, warn};
 
 use super::addresses::{Addresses, member_addresses};
-use super::connection::{ConnectError, MemberConnection, connect};
+use super::connection::{ConnectError, MemberConnection, connect, first_resolved};
 use super::heartbeat::{HeartbeatAction, HeartbeatTimer, TICKS_PER_INTERVAL};
 use super::{
     ClientConfig, Command, CoordinationClientError, FrameReceiver, ReplySender, SessionState,
@@ -172,12 +172,16 @@ impl Driver {
         let mut backoff = Backoff::new(PAUSE_MIN_MS, PAUSE_MAX_MS);
         loop {
             let mut failures = Vec::new();
-            let addresses = self.status.addresses.lock().in_order(self.next_address);
+            let mut addresses = self.status.addresses.lock().in_order(self.next_address);
             for _ in 0..addresses.len() {
-                let Some(address) = addresses.get(failures.len()).cloned() else { break };
+                let Some((address, resolved)) = first_resolved(&addresses).await else { break };
                 let sent_at_ms = monotonic_ms();
                 let timeout = self.heartbeat_interval().clamp(HELLO_TIMEOUT_MIN, HELLO_TIMEOUT_MAX);
-                match connect(&address, &self.config.login, &self.hello(), timeout).await {
+                let connected = match resolved {
+                    Ok(to) => connect(&to, &self.config.login, &self.hello(), timeout).await,
+                    Err(error) => Err(ConnectError::Codec(error.into())),
+                };
+                match connected {
                     Ok(connection) => {
                         debug!(address, session_id = %connection.grant.session_id, "connected");
                         self.status.addresses.lock().connected(&address);
@@ -201,6 +205,7 @@ impl Driver {
                         }
                         debug!(address, %error, "cannot connect to a coordinator member");
                         failures.push(format!("{address}: {error}"));
+                        addresses.retain(|other| *other != address);
                         self.next_address = self.next_address.wrapping_add(1);
                     }
                 }

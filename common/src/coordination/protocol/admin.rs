@@ -114,6 +114,8 @@ pub struct MemberInfo {
     pub client_address: String,
     /// The last log entry that the member has acknowledged. Only the leader knows it.
     pub acknowledged: Option<Zxid>,
+    /// For how long the member has not answered the leader. Only the leader knows it.
+    pub silent_ms: Option<u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -148,6 +150,8 @@ pub struct MemberFigures {
     pub role: String,
     /// Whether it is too far behind to serve clients.
     pub is_stalled: bool,
+    /// Whether it has been without a leader for so long that it turns clients away.
+    pub is_leaderless: bool,
     pub term: u64,
     /// The first entry of its log.
     pub first: Zxid,

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use ottla_common::coordination::codec::{CodecError, decode_message, take_frame};
-use ottla_common::net::{ConnectionLimits, LimitKeys, Listener};
+use ottla_common::net::{ConnectionLimits, LimitKeys, Listener, ListeningSockets};
 use ottla_common::tls::Stream;
 use ottla_common::types::MemberId;
 use tokio::io::AsyncReadExt;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::sync::Notify;
 
 use super::handshake::{self, Dialler, HandshakeError, Side};
@@ -45,13 +45,13 @@ impl PendingHandshakes {
 }
 
 /// Accepts connections until the member stops.
-pub(crate) async fn accept<M, R>(shared: Arc<Shared<M, R>>, listener: TcpListener)
+pub(crate) async fn accept<M, R>(shared: Arc<Shared<M, R>>, sockets: ListeningSockets)
 where
     M: WireMessage,
     R: Receiver<M>,
 {
     // Any limit but that of the pending handshakes would let strangers keep a member out.
-    let mut listener = Listener::new(listener, ConnectionLimits::NONE, LimitKeys::NONE);
+    let mut listener = Listener::new(sockets, ConnectionLimits::NONE, LimitKeys::NONE);
     let mut handshakes = PendingHandshakes::default();
     let mut number = 0;
     loop {

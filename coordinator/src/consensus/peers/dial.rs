@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use ottla_common::coordination::codec::CodecError;
-use ottla_common::net::host_of;
+use ottla_common::net::{ResolvedAddress, resolve};
 use ottla_common::platform::platform;
 use ottla_common::tls::Stream;
 use ottla_common::types::MemberId;
@@ -77,10 +77,11 @@ async fn connect<M: WireMessage, R: Receiver<M>>(
         cluster_id: shared.receiver.cluster_id(),
         address: &shared.options.address,
     };
+    let address = resolve(address).await?;
     let connecting = async {
-        let socket = open(address).await?;
+        let socket = open(&address).await?;
         let mut stream = match &shared.options.security.tls {
-            Some(tls) => tls.connector.connect(host_of(address), socket).await?,
+            Some(tls) => tls.connector.connect(address.host(), socket).await?,
             None => Stream::Plain(socket),
         };
         let order = handshake::dial(&mut stream, &side, to).await?;
@@ -91,9 +92,8 @@ async fn connect<M: WireMessage, R: Receiver<M>>(
     connected.unwrap_or_else(|_| Err(io::Error::from(io::ErrorKind::TimedOut).into()))
 }
 
-async fn open(address: &str) -> io::Result<TcpStream> {
-    let stream = TcpStream::connect(address).await?;
-    stream.set_nodelay(true)?;
+async fn open(address: &ResolvedAddress) -> io::Result<TcpStream> {
+    let stream = address.connect().await?;
     // The kernel doubles its pauses between retransmissions. Without a limit, a connection that was
     // silently cut would stay unused for about as long again after the network recovered.
     platform().limit_silence(stream.as_fd(), PEER_SILENCE_MAX_MS)?;
@@ -161,7 +161,8 @@ mod tests {
     #[tokio::test]
     async fn the_system_gives_up_a_connection_on_which_nothing_arrives_any_more() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let stream = open(&listener.local_addr().unwrap().to_string()).await.unwrap();
+        let address = resolve(&listener.local_addr().unwrap().to_string()).await.unwrap();
+        let stream = open(&address).await.unwrap();
         assert!(stream.nodelay().unwrap());
         #[cfg(target_os = "linux")]
         if !ottla_common::platform::is_portable() {

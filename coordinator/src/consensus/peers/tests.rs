@@ -69,8 +69,8 @@ impl Member {
         cluster_id: Option<Uuid>,
         security: PeerSecurity,
     ) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap().to_string();
+        let listener = ottla_common::net::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.address().to_string();
         let (heard, hears) = mpsc::unbounded_channel();
         let key = key.as_bytes().into();
         let options =

@@ -236,6 +236,8 @@ pub struct ProgressStatus {
     pub acked_ms: Option<u64>,
     /// Whether that is less than an election timeout ago.
     pub is_alive: bool,
+    /// The time since then, or since the leader began to send to a member that has not answered.
+    pub silent_ms: u64,
 }
 
 /// A change to one member. The membership changes one member at a time.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use tokio::net::TcpListener;
+use ottla_common::net::{self, ListeningSockets};
 
 use super::*;
 use crate::consensus::Leadership;
@@ -28,8 +28,8 @@ impl Trio {
         };
         let mut listeners = BTreeMap::new();
         for id in 1..=3 {
-            let listener = TcpListener::bind(ottla_testing::free_address()).await.unwrap();
-            trio.addresses.insert(id, listener.local_addr().unwrap());
+            let listener = net::bind(&ottla_testing::free_address()).await.unwrap();
+            trio.addresses.insert(id, listener.address());
             trio.folders.insert(id, ottla_testing::folder());
             listeners.insert(id, listener);
         }
@@ -47,7 +47,7 @@ impl Trio {
         membership
     }
 
-    fn start_on(&mut self, id: u64, listener: TcpListener) {
+    fn start_on(&mut self, id: u64, listener: ListeningSockets) {
         let wal = WalOptions { segment_size: 64 * 1024, allocate_step: 4096 };
         let options = EnsembleOptions {
             membership: self.membership(),

@@ -12,9 +12,10 @@ use futures_util::stream::FuturesUnordered;
 use ottla_common::cluster_tree::{Endpoint, InterBrokerSecret};
 use ottla_common::handover::{Admission, Destination, Handover, Introduction};
 use ottla_common::log_throttle::LogThrottle;
-use ottla_common::net::{ConnectionLimits, ConnectionPermit, LimitKeys, SharedLimits, host_port};
+use ottla_common::net::{
+    ConnectionLimits, ConnectionPermit, LimitKeys, SharedLimits, host_port, resolve,
+};
 use ottla_common::tls::Stream;
-use tokio::net::TcpStream;
 
 use super::routes::Route;
 use crate::limits::{HANDOVER_BROKERS_MAX, HANDOVER_HESITATION_MS, HANDOVER_TIMEOUT_MS};
@@ -138,12 +139,12 @@ async fn dial<'a>(
     connect_timeout_ms: u64,
 ) -> (&'a Route, Result<Handover, String>) {
     let Endpoint { listener, host, port, .. } = &route.endpoint;
-    let socket = match within(connect_timeout_ms, TcpStream::connect((host.as_str(), *port))).await
-    {
+    // The client does not wait for a slow lookup. Its next attempt finds the result.
+    let connecting = async { resolve(&host_port(host, port)).await?.connect().await };
+    let socket = match within(connect_timeout_ms, connecting).await {
         Ok(socket) => socket,
         Err(reason) => return (route, Err(reason)),
     };
-    let _ = socket.set_nodelay(true);
     let to = Destination { secret, broker_id: route.broker_id, listener };
     let tls_host = route.protocol.has_tls().then_some(host.as_str());
     (route, within(HANDOVER_TIMEOUT_MS, Handover::offer(socket, tls_host, to)).await)

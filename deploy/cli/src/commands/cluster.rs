@@ -10,6 +10,7 @@ mod status;
 
 use clap::Subcommand;
 use ottla_client::admin::Admin;
+use ottla_common::net::host_port;
 use ottla_common::quantities::size_text;
 use ottla_common::types::BrokerId;
 use ottla_protocol::messages::ApiKey;
@@ -127,7 +128,7 @@ async fn describe(output: Output, admin: &Admin) -> anyhow::Result<()> {
             let role = if broker.broker_id == cluster.controller_id { "controller" } else { "-" };
             [
                 broker.broker_id.into(),
-                format!("{}:{}", broker.host, broker.port).into(),
+                host_port(&broker.host, broker.port).into(),
                 broker.rack.as_deref().into(),
                 role.into(),
             ]

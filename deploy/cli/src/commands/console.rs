@@ -1,10 +1,10 @@
 //! `ottla console`, and the console within `ottla dev`.
 
-use std::net::{Ipv4Addr, TcpListener};
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, anyhow};
 use clap::Args;
 use ottla_cli_records::connect::WorkerArguments;
 use ottla_cli_records::properties::Properties;
@@ -13,6 +13,7 @@ use ottla_client::cluster::ClusterOptions;
 use ottla_common::coordination::login::CoordinatorLogin;
 use ottla_common::kafka_client::ClientOptions;
 use ottla_common::logging::{self, LogFormat};
+use ottla_common::net::{self, SocketOptions};
 use ottla_common::oidc::TOKEN_FILE_KEY;
 use ottla_common::shutdown::signalled;
 use ottla_common::tls::{Acceptor, AcceptorOptions, Store};
@@ -97,9 +98,11 @@ pub(crate) async fn run(context: &Context, arguments: ConsoleArguments) -> anyho
     (options.allows_changes, options.polls_always) = (arguments.allow_changes, true);
     options.hosts.clone_from(&arguments.hosts);
 
-    let listener = TcpListener::bind(listen)
-        .with_context(|| format!("cannot listen on {listen} (--listen chooses another address)"))?;
-    let is_local = listener.local_addr()?.ip().is_loopback();
+    logging::start(LogFormat::Text, "warn,ottla_console=info")?;
+    let sockets = net::bind(listen).await;
+    let sockets =
+        sockets.map_err(|error| anyhow!("cannot {error} (--listen chooses another address)"))?;
+    let is_local = sockets.is_loopback();
     refuse("--insecure", *insecure && options.requires_login, "visitors sign in")?;
     if !is_local && !options.requires_login && !insecure {
         return Err(misuse(format!(
@@ -116,9 +119,8 @@ pub(crate) async fn run(context: &Context, arguments: ConsoleArguments) -> anyho
     if let Some(exposure) = options.cluster.client.security.exposure(&options.bootstrap_servers) {
         eprintln!("Warning: {exposure}");
     }
-    logging::start(LogFormat::Text, "warn,ottla_console=info")?;
     let signalled = signalled();
-    let console = ottla_console::start(listener, options)?;
+    let console = ottla_console::start(sockets, options)?;
     let mode = if arguments.allow_changes { "changes allowed" } else { "read-only" };
     match context.output.json {
         true => context.output.value(&serde_json::json!({ "console": console.url }))?,
@@ -230,9 +232,9 @@ impl DevConsoleArguments {
         let mut options = options(&properties, cluster.brokers, coordinators, false)?;
         (options.allows_changes, options.polls_always) = (true, cluster.is_demo);
         let port = self.console_port.unwrap_or(if cluster.has_fixed_ports { PORT } else { 0 });
-        let bind = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port));
-        let listener = bind(port).or_else(|_| bind(0)).context("cannot listen for the console")?;
-        Ok(Some(ottla_console::start(listener, options)?))
+        let bind = |port| SocketOptions::default().listen_at(&[(Ipv4Addr::LOCALHOST, port).into()]);
+        let sockets = bind(port).or_else(|_| bind(0)).context("cannot listen for the console")?;
+        Ok(Some(ottla_console::start(sockets, options)?))
     }
 }
 

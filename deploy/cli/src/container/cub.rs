@@ -10,6 +10,7 @@ use ottla_cli_records::properties::Properties;
 use ottla_client::cluster::{Cluster, ClusterOptions};
 use ottla_common::cluster_tree::BrokerRegistration;
 use ottla_common::coordination::client::{Client, ClientConfig};
+use ottla_common::net::host_port;
 
 use super::exchange;
 use crate::context::{addresses, block_on, checked_addresses};
@@ -78,7 +79,7 @@ pub(crate) fn run(line: &[OsString]) -> anyhow::Result<()> {
                 until_ready(&connect_string, timeout_s, async || Ok(client.sync().await?)).await
             }
             Cub::Registry { host, port, timeout_s } => {
-                let address = format!("{host}:{port}");
+                let address = host_port(&host, port);
                 until_ready(&address, timeout_s, async || ask_registry(&address).await).await
             }
         }

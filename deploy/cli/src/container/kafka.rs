@@ -77,7 +77,7 @@ pub(super) fn servers(environment: &Environment, default_id: &str) -> anyhow::Re
         add_ensemble(&mut of_coordinator, settings)?;
         let address = of_coordinator.text("listen", "127.0.0.1:2181");
         let address = match address.rsplit_once(':') {
-            Some(("" | "0.0.0.0", port)) => format!("127.0.0.1:{port}"),
+            Some(("" | "0.0.0.0" | "[::]", port)) => format!("127.0.0.1:{port}"),
             _ => address,
         };
         set_default(settings, &["coordinator.connect"], &address);

@@ -12,12 +12,11 @@ use futures_util::future::BoxFuture;
 use ottla_common::http::{
     self, Handler, HttpRequest, HttpResponse, Method, ServerOptions, StatusCode,
 };
-use ottla_common::net::{ConnectionLimits, LimitKeys, Listener};
+use ottla_common::net::{ConnectionLimits, LimitKeys, Listener, ListeningSockets, SocketOptions};
 use ottla_common::shutdown::Shutdown;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use tokio::net::TcpListener;
 
 use crate::brokers::Change;
 use crate::error::ControlError;
@@ -35,7 +34,7 @@ const OPERATIONS: &str = "status, create_topics, produce, records, wait_assigned
 
 const CONNECTIONS_MAX: usize = 256;
 
-pub(crate) struct ControlPort(TcpListener);
+pub(crate) struct ControlPort(ListeningSockets);
 
 struct Control {
     operations: Operations,
@@ -69,7 +68,8 @@ struct WaitFault {
 
 impl ControlPort {
     pub(crate) async fn bind(port: u16) -> anyhow::Result<Self> {
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await;
+        let listener =
+            SocketOptions::default().listen(&Ipv4Addr::LOCALHOST.to_string(), port).await;
         Ok(Self(listener.with_context(|| {
             format!("cannot listen on 127.0.0.1:{port} (--control-port chooses another port)")
         })?))
@@ -82,7 +82,7 @@ impl ControlPort {
         faults: Arc<Faults>,
         shutdown: &Shutdown,
     ) -> anyhow::Result<String> {
-        let url = format!("http://{}", self.0.local_addr()?);
+        let url = format!("http://{}", self.0.address());
         let limits =
             ConnectionLimits { connections_max: CONNECTIONS_MAX, ..ConnectionLimits::NONE };
         let listener = Listener::new(self.0, limits, LimitKeys::NONE);

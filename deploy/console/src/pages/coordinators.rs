@@ -62,9 +62,10 @@ fn login_page(visit: &Visit, failure: Option<&Failure>) -> Page {
 
 async fn ask(
     address: &str,
+    ensemble: &Members,
     login: &CoordinatorLogin,
 ) -> Result<(MemberStatus, Members), AdminError> {
-    let mut client = AdminClient::connect_as(address, login, TIMEOUT).await?;
+    let mut client = AdminClient::connect_listed(address, ensemble, login, TIMEOUT).await?;
     Ok((client.status().await?, client.members().await?))
 }
 
@@ -77,11 +78,13 @@ async fn statuses(
     let mut known: Option<Members> = None;
     // First those that were named, then the others that they know.
     for _ in 0..2 {
+        let ensemble = known.clone().unwrap_or_default();
         let mut asked = Vec::new();
         for address in &waiting {
-            asked.push(ask(address, login));
+            asked.push(ask(address, &ensemble, login));
         }
-        for (address, answer) in waiting.iter().zip(join_all(asked).await) {
+        let answers = join_all(asked).await;
+        for (address, answer) in waiting.iter().zip(answers) {
             let status = answer.map_err(|error| error.to_string()).map(|(status, members)| {
                 known.get_or_insert(members);
                 status

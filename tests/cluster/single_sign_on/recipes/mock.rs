@@ -87,7 +87,7 @@ impl Mock {
     pub(super) async fn start(row: usize) -> Option<Arc<Self>> {
         let bound = net::bind("127.0.0.1:0").await.unwrap();
         let listener = Listener::new(bound, ConnectionLimits::NONE, LimitKeys::NONE);
-        let origin = format!("http://{}", listener.local_addr().unwrap());
+        let origin = format!("http://{}", listener.sockets().address());
         let table: Vec<Facts> = serde_json::from_str(&TABLE.replace("ORIGIN", &origin)).unwrap();
         let facts = table.into_iter().nth(row)?;
         let mock = Arc::new(Self { facts, origin, failure: Mutex::default() });

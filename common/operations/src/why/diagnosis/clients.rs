@@ -1,8 +1,7 @@
 //! Clients that are throttled, refused, or cannot get in.
 
-use std::net::IpAddr;
-
 use ottla_common::acl::SUBJECT_PREFIX;
+use ottla_common::net::{host_of, is_loopback_host};
 use ottla_diagnostics::limits::HISTORY_MS;
 use ottla_diagnostics::report::{FlowReport, IncidentKind, IncidentReport};
 use ottla_protocol::ErrorCode;
@@ -222,11 +221,8 @@ fn fruitless<'a>(evidence: &'a Evidence, name: &str) -> Vec<&'a IncidentReport> 
 pub(super) fn stranded(evidence: &Evidence) -> Option<Finding> {
     let Subject::Client(name) = &evidence.subject else { return None };
     let asked = fruitless(evidence, name);
-    let is_local =
-        |host: &str| host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
     let first = asked.iter().find(|it| {
-        let advertised = it.what.rsplit_once(':').map_or("", |(host, _)| host);
-        let is_misled = is_local(advertised) && !is_local(&it.client.host);
+        let is_misled = is_loopback_host(host_of(&it.what)) && !is_loopback_host(&it.client.host);
         it.last_ago_ms <= RECURRING_MS && (it.count >= OFTEN || is_misled)
     })?;
     let sentence = capital(&format!(

@@ -1,4 +1,4 @@
-//! Members of the coordinator ensemble that are down or stalled, while others work.
+//! Members of the coordinator ensemble that are down, missing or stalled, while others work.
 
 use crate::why::answer::{Cause, Finding};
 use crate::why::evidence::Evidence;
@@ -11,6 +11,11 @@ pub(super) fn troubled(evidence: &Evidence) -> Option<Finding> {
             "is down or out of reach",
             "Start it again, or repair the network to it. Stop no other coordinator meanwhile.",
         ),
+        None if first.is_missing => (
+            "is missing from its ensemble",
+            "Read its log, and check that it and the other members reach each other at their \
+             addresses in members. Stop no other coordinator meanwhile.",
+        ),
         None => ("is stalled", "Check its disk and its load. Stop no other coordinator meanwhile."),
     };
     let sentence =
@@ -20,6 +25,9 @@ pub(super) fn troubled(evidence: &Evidence) -> Option<Finding> {
         let (id, address) = (member.id, &member.address);
         finding.now(match &member.failure {
             Some(reason) => format!("Coordinator {id} at {address} does not answer: {reason}."),
+            None if member.is_missing => {
+                format!("Coordinator {id} at {address} runs, but has no contact with a leader.")
+            }
             None => {
                 format!("Coordinator {id} at {address} does not keep up, and takes no clients.")
             }

@@ -375,7 +375,8 @@ fn syncs_that_have_just_become_slow_are_named() {
 #[test]
 fn servers_that_are_down_come_before_a_refused_client() {
     let failure = Some("refused".to_owned());
-    let coordinators = vec![CoordinatorReport { id: 2, address: "c:2181".into(), failure }];
+    let coordinators =
+        vec![CoordinatorReport { id: 2, address: "c:2181".into(), failure, is_missing: false }];
     let mut evidence = Evidence { subject: Subject::Cluster, coordinators, ..healthy() };
     let (kind, client) = (IncidentKind::LoginFailed, app());
     evidence.incidents = vec![IncidentReport { kind, client, count: 9, ..Default::default() }];
@@ -386,7 +387,8 @@ fn servers_that_are_down_come_before_a_refused_client() {
 #[test]
 fn a_coordinator_that_is_down_or_stalled_is_named() {
     for (failure, words) in [(Some("refused".to_owned()), "2 is down"), (None, "2 is stalled")] {
-        let coordinators = vec![CoordinatorReport { id: 2, address: "c:2181".into(), failure }];
+        let coordinators =
+            vec![CoordinatorReport { id: 2, address: "c:2181".into(), failure, is_missing: false }];
         let evidence = Evidence { subject: Subject::Cluster, coordinators, ..healthy() };
         assert_eq!(causes(&evidence), [Cause::Coordinator]);
         assert!(diagnose(&evidence).finding.sentence.contains(words));

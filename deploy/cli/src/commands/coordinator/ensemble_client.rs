@@ -75,10 +75,11 @@ impl EnsembleClient {
     }
 
     async fn connect(&mut self, addresses: &[String], login: &CoordinatorLogin) {
-        let connecting = addresses
-            .iter()
-            .map(|address| AdminClient::connect_as(address, login, REQUEST_TIMEOUT));
-        for (address, connected) in addresses.iter().zip(join_all(connecting).await) {
+        let connecting = addresses.iter().map(|address| {
+            AdminClient::connect_listed(address, &self.known, login, REQUEST_TIMEOUT)
+        });
+        let connected = join_all(connecting).await;
+        for (address, connected) in addresses.iter().zip(connected) {
             match connected {
                 Ok(client) => {
                     self.answered_at.insert(client.member_id, address.clone());

@@ -8,6 +8,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use ottla_common::coordination::login::CoordinatorLogin;
 use ottla_common::kerberos::{KerberosClient, TicketSource};
 use ottla_common::net::host_of;
+use ottla_common::net::{self, ResolvedAddress};
 use ottla_common::tls::Stream;
 use ottla_coordinator::frontends::zookeeper::jute::{Jute, Reader, put_message};
 use ottla_coordinator::frontends::zookeeper::messages::{
@@ -48,11 +49,10 @@ impl ZooKeeperClient {
     ) -> anyhow::Result<Self> {
         let (mut reasons, mut survivor) = (Vec::new(), None);
         for address in addresses {
-            match tokio::time::timeout(RESPONSE_TIMEOUT, Self::open(address, login)).await {
-                Ok(Ok(client)) if client.is_read_only => survivor = survivor.or(Some(client)),
-                Ok(Ok(client)) => return Ok(client),
-                Ok(Err(error)) => reasons.push(format!("{address}: {error:#}")),
-                Err(_) => reasons.push(format!("{address}: no response in time")),
+            match Self::open(address, login).await {
+                Ok(client) if client.is_read_only => survivor = survivor.or(Some(client)),
+                Ok(client) => return Ok(client),
+                Err(error) => reasons.push(format!("{address}: {error:#}")),
             }
         }
         survivor.with_context(|| {
@@ -65,7 +65,18 @@ impl ZooKeeperClient {
     }
 
     async fn open(address: &str, login: &CoordinatorLogin) -> anyhow::Result<Self> {
-        let stream = login.dial(address).await?;
+        let resolved = net::resolve(address).await?;
+        let opening = Self::open_session(address, &resolved, login);
+        let opened = tokio::time::timeout(RESPONSE_TIMEOUT, opening).await;
+        opened.unwrap_or_else(|_| bail!("no response in time"))
+    }
+
+    async fn open_session(
+        address: &str,
+        resolved: &ResolvedAddress,
+        login: &CoordinatorLogin,
+    ) -> anyhow::Result<Self> {
+        let stream = login.dial(resolved).await?;
         let (read, next_xid, is_read_only, zxid) = (BytesMut::new(), 0, false, 0);
         let mut client =
             Self { address: address.to_owned(), stream, read, next_xid, is_read_only, zxid };

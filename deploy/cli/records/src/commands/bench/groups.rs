@@ -236,9 +236,9 @@ impl Bench {
             (0..members).map(move |_| (group, address.clone()))
         });
         let places: Vec<(usize, String)> = places.collect();
-        let client = &self.client;
+        let Self { cluster, client, .. } = &*self;
         let open = async |(group, address): (usize, String)| {
-            let connection = Connection::connect(&address, client).await;
+            let connection = cluster.own_connection_to(&address, client).await;
             connection.map(|connection| (group, connection))
         };
         let count = count_text(places.len() as u64);
@@ -297,7 +297,7 @@ impl Bench {
 
     /// One member joins. Returns how long it took until all had their partitions.
     async fn one_joins(&mut self, group: &mut Group) -> anyhow::Result<Duration> {
-        let connection = Connection::connect(&group.address, &self.client).await?;
+        let connection = self.cluster.own_connection_to(&group.address, &self.client).await?;
         group.tracker.expect_more();
         let began = Instant::now();
         self.add(group, connection);

@@ -66,9 +66,9 @@ pub(crate) async fn run(context: &Context, arguments: &LatencyArguments) -> anyh
         (None, _) => by_time,
     };
 
-    let consumer = Connection::connect(&address, &options).await?;
+    let consumer = cluster.own_connection_to(&address, &options).await?;
     let mut offset = end_offset(&consumer, &run).await?;
-    let producer = Connection::connect(&address, &options).await?;
+    let producer = cluster.own_connection_to(&address, &options).await?;
     // Connecting must not count as the latency of the first records.
     run.started = Instant::now();
     let (run, arguments) = (Arc::new(run), Arc::new(arguments.clone()));

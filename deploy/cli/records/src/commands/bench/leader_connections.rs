@@ -58,7 +58,7 @@ pub(crate) async fn open(
                 mine.extend(partitions.get(number % partitions.len()));
             }
             if !mine.is_empty() {
-                let connection = Connection::connect(&address, &options(cluster)).await?;
+                let connection = cluster.own_connection_to(&address, &options(cluster)).await?;
                 opened.push(LeaderConnection { connection, partitions: mine });
             }
         }

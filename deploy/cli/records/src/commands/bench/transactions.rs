@@ -112,7 +112,7 @@ pub(crate) async fn run(
         let mut options = producer_options(send, name);
         options.transaction_timeout_ms =
             commit.transaction_timeout_ms.unwrap_or(options.transaction_timeout_ms);
-        let producer = Producer::new(connect_again(cluster).await?, options)?;
+        let producer = Producer::new(cluster.connect_again().await?, options)?;
         // Its requests are no part of what is measured.
         producer.init_transactions().await?;
         writers.push(TransactionWriter {
@@ -157,13 +157,6 @@ pub(crate) async fn run(
     Ok(Summary::new("produce", elapsed, &counters, settings)
         .with_latency("acknowledged_after", latencies.acknowledged.percentiles())
         .with_latency("committed_after", latencies.committed.percentiles()))
-}
-
-/// Connections of its own to the same cluster.
-async fn connect_again(cluster: &Cluster) -> Result<Cluster, ClientError> {
-    let metadata = cluster.metadata();
-    let addresses: Vec<String> = metadata.brokers.values().map(|node| node.address()).collect();
-    Cluster::connect(&addresses, cluster.options().clone()).await
 }
 
 fn producer_options(send: &SendArguments, transactional_id: String) -> ProducerOptions {

@@ -35,7 +35,8 @@ impl GroupCoordinator {
                 let address = cluster.metadata().brokers.get(&broker).map(|node| node.address());
                 let address = address.ok_or(ClientError::UnknownBroker { broker: broker.0 })?;
                 let found = Self { cluster: cluster.clone(), group: group.to_owned(), broker };
-                let connection = found.watching(Connection::connect(&address, &options)).await?;
+                let connecting = cluster.own_connection_to(&address, &options);
+                let connection = found.watching(connecting).await?;
                 Ok((found, connection))
             })
             .await

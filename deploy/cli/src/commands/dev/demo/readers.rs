@@ -10,7 +10,6 @@ use ottla_client::cluster::Isolation;
 use ottla_client::consumer::{Consumer, ConsumerOptions, FetchedPartition, OffsetReset, Position};
 use ottla_client::membership::{GroupProtocol, HeartbeatResult, Membership, MembershipOptions};
 use ottla_common::clock::wall_time_ms;
-use ottla_common::kafka_client::Connection;
 use ottla_common::types::TopicPartition;
 use ottla_protocol::records::RecordLimits;
 
@@ -71,8 +70,7 @@ async fn read(access: &Access, group: &ReaderGroup, client_id: &str) -> anyhow::
     let cluster = access.connect(client_id).await?;
     let admin = Admin::new(cluster.clone());
     let coordinator = cluster.retry(|| admin.group_coordinator(group.name)).await?;
-    let address = cluster.connection(coordinator).await?.address().to_owned();
-    let connection = Connection::connect(&address, &cluster.options().client).await?;
+    let connection = cluster.own_connection(coordinator).await?;
     let options = MembershipOptions {
         // A static member takes its place again at once when the demo is restarted.
         instance_id: (group.protocol == GroupProtocol::Classic).then(|| client_id.to_owned()),
