@@ -2,7 +2,7 @@
 """Checks protected mode against a peer at another address. usage: protected_mode.py FOLDER
 
 FOLDER has `ottla`, `ottla-broker` and `ottla-coordinator`. The test creates two network namespaces, "near" and "far", that
-are joined by a veth pair and reach nothing else. It needs root and iproute2, and exits with 77 without them.
+are joined by a veth pair with both IP versions, and reach nothing else. It needs root and iproute2, and exits with 77 without them.
 """
 
 import itertools
@@ -17,6 +17,9 @@ from servers import Failed, Process, until
 
 SKIPPED = 77
 NEAR, FAR = "192.0.2.1", "192.0.2.2"
+NEAR_V6, FAR_V6 = "2001:db8::1", "2001:db8::2"
+# Each way to dial the near machine, and the address with which the far one then arrives.
+WAYS = {NEAR: FAR, NEAR_V6: FAR_V6, f"::ffff:{NEAR}": FAR}
 # The namespaces are new, so all their ports are free.
 KAFKA_PORT, CLIENT_PORT, PEER_PORT, BROKER_HTTP_PORT, COORDINATOR_HTTP_PORT = 9092, 2181, 2888, 8092, 8181
 REGISTRY_PORT = 8081
@@ -36,6 +39,10 @@ sys.exit(not connection.recv(4))
 """
 
 
+def in_brackets(host):
+    return f"[{host}]" if ":" in host else host
+
+
 def check(condition, what):
     if not condition:
         raise Failed(f"expected that {what}")
@@ -47,9 +54,10 @@ def ip(*arguments):
 
 
 class Machine:
-    """A network namespace with one address."""
+    """A network namespace with one address of each version."""
 
-    def __init__(self, name, address, binaries):
+    def __init__(self, name, address, address_v6, binaries):
+        self.address_v6 = address_v6
         self.name, self.address, self.binaries = f"ottla-{name}-{os.getpid()}", address, binaries
         self.prefix = ["ip", "netns", "exec", self.name]
 
@@ -116,7 +124,7 @@ def log_of(server):
 
 
 def refusals(server, listener, address):
-    return [line for line in log_of(server).splitlines() if f"refused {address}:" in line and f"listener {listener} " in line]
+    return [line for line in log_of(server).splitlines() if f"refused {in_brackets(address)}:" in line and f"listener {listener} " in line]
 
 
 def check_refusal_is_logged(server, listener, address=FAR):
@@ -126,9 +134,9 @@ def check_refusal_is_logged(server, listener, address=FAR):
           f"{server.name} logs the refusal on {listener} once, with both ways out")
 
 
-def client_ports(base, near, far, named):
-    """Each listener serves its own machine, and the other one only if it is among `named`."""
-    print(f"insecure.listeners: {named or 'not set'}")
+def client_ports(base, near, far, named, host):
+    """At `host`, each listener serves its own machine, and the other one only if it is among `named`."""
+    print(f"at {host}, insecure.listeners: {named or 'not set'}")
     with Servers(base) as servers:
         coordinator, broker = servers.coordinator(near, named.get("coordinator")), servers.broker(near, named.get("broker"))
         servers.until(lambda: near.get(BROKER_HTTP_PORT, "/ready").startswith("200"), "the broker is ready")
@@ -137,16 +145,16 @@ def client_ports(base, near, far, named):
             file.write("default.api.timeout.ms=3000\n")
 
         def lists_topics(machine, flags):
-            return machine.ottla("topics", "list", "-b", f"{NEAR}:{KAFKA_PORT}", *flags).returncode == 0
+            return machine.ottla("topics", "list", "-b", f"{in_brackets(host)}:{KAFKA_PORT}", *flags).returncode == 0
 
         def reads_tree(machine, _flags):
-            return machine.ottla("coordinator", "get", "/cluster/id", "--coordinators", f"{NEAR}:{CLIENT_PORT}").returncode == 0
+            return machine.ottla("coordinator", "get", "/cluster/id", "-c", f"{in_brackets(host)}:{CLIENT_PORT}").returncode == 0
 
         def reads_metrics(port):
-            return lambda machine, _flags: machine.get(port, "/metrics").startswith("200")
+            return lambda machine, _flags: machine.get(port, "/metrics", host).startswith("200")
 
         def lists_subjects(machine, _flags):
-            return machine.get(REGISTRY_PORT, "/subjects").startswith("200")
+            return machine.get(REGISTRY_PORT, "/subjects", host).startswith("200")
 
         for kind, server, http_port, listener, is_served in (
             ("broker", broker, BROKER_HTTP_PORT, "PLAINTEXT", lists_topics),
@@ -162,34 +170,35 @@ def client_ports(base, near, far, named):
                 check(f"listener {listener} (" in log_of(server), f"the log warns that {what} is open")
             else:
                 check(not any(is_served(far, ["--command-config", impatient]) for _ in range(2)), f"{what} refuses the other machine")
-                check_refusal_is_logged(server, listener)
+                check_refusal_is_logged(server, listener, WAYS[host])
             check((listener in near.get(http_port, "/health")) == is_open, f"/health {'names' if is_open else 'omits'} {what}")
         if not named:
             for port in (BROKER_HTTP_PORT, COORDINATOR_HTTP_PORT):
-                check(far.get(port, "/health").split() == ["200", "ok"], f"the other machine gets a bare /health on port {port}")
+                check(far.get(port, "/health", host).split() == ["200", "ok"], f"the other machine gets a bare /health on port {port}")
 
 
-def handovers(base, near, far, insecure):
+def handovers(base, near, far, insecure, host):
     """An open coordinator does not open the listener of a broker on its machine."""
-    print(f"Kafka clients at an open coordinator, the broker's insecure.listeners: {insecure or 'not set'}")
+    print(f"Kafka clients at an open coordinator at {host}, the broker's insecure.listeners: {insecure or 'not set'}")
     with Servers(base) as servers:
         servers.coordinator(near, "CLIENT")
         broker = servers.broker(near, insecure)
 
         def reaches_broker(machine):
-            return machine.run(sys.executable, "-c", LIST_GROUPS, NEAR, CLIENT_PORT).returncode == 0
+            return machine.run(sys.executable, "-c", LIST_GROUPS, host, CLIENT_PORT).returncode == 0
 
         servers.until(lambda: reaches_broker(near), "the broker serves its own machine")
         check(reaches_broker(far) == bool(insecure), f"the broker {'serves' if insecure else 'refuses'} the other machine")
         if not insecure:
-            check_refusal_is_logged(broker, "PLAINTEXT")
+            check_refusal_is_logged(broker, "PLAINTEXT", WAYS[host])
 
 
-def peer_ports(base, near, far, insecure=None, key=None):
+def peer_ports(base, near, far, insecure=None, key=None, hosts=(NEAR, FAR)):
     """Members on two machines always start, and form an ensemble only with a key or an open peer port."""
-    print(f"two members, insecure.listeners: {insecure or 'not set'}, peer.key: {'set' if key else 'not set'}")
+    print(f"members at {hosts}, insecure.listeners: {insecure or 'not set'}, peer.key: {'set' if key else 'not set'}")
     with Servers(base) as servers:
-        settings = {"members": f"1={NEAR}:{PEER_PORT},2={FAR}:{PEER_PORT}", "peer.key": key}
+        members = ",".join(f"{id}={in_brackets(host)}:{PEER_PORT}" for id, host in enumerate(hosts, 1))
+        settings = {"members": members, "peer.key": key, "peer.listen": f"0.0.0.0:{PEER_PORT}" if NEAR_V6 in hosts else None}
         first, second = (servers.coordinator(machine, insecure, id=id, **settings) for id, machine in ((1, near), (2, far)))
 
         def status(path):
@@ -197,12 +206,12 @@ def peer_ports(base, near, far, insecure=None, key=None):
 
         if insecure or key:
             servers.until(lambda: status("/ready") == ["200", "200"], "both members are ready")
-            check(not refusals(first, "PEER", FAR), "the members form an ensemble")
+            check(not refusals(first, "PEER", hosts[1]), "the members form an ensemble")
             return
         servers.until(lambda: all(status("/health")), "both members have started")
         check(all("peer.key" in log_of(member) for member in (first, second)), "both members start, and ask for a peer.key")
-        check_refusal_is_logged(first, "PEER", FAR)
-        check_refusal_is_logged(second, "PEER", NEAR)
+        check_refusal_is_logged(first, "PEER", hosts[1])
+        check_refusal_is_logged(second, "PEER", hosts[0])
         check("200" not in status("/ready"), "the members form no ensemble")
 
 
@@ -210,6 +219,7 @@ def join(near, far):
     ip("link", "add", "link0", "netns", near.name, "type", "veth", "peer", "name", "link0", "netns", far.name)
     for machine in (near, far):
         ip("-n", machine.name, "address", "add", f"{machine.address}/24", "dev", "link0")
+        ip("-n", machine.name, "address", "add", f"{machine.address_v6}/64", "dev", "link0", "nodad")
         for device in ("lo", "link0"):
             ip("-n", machine.name, "link", "set", device, "up")
 
@@ -223,7 +233,7 @@ def main():
     # So that a timeout, too, removes the servers and the namespaces.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
     binaries, created = os.path.abspath(sys.argv[1]), []
-    near, far = Machine("near", NEAR, binaries), Machine("far", FAR, binaries)
+    near, far = Machine("near", NEAR, NEAR_V6, binaries), Machine("far", FAR, FAR_V6, binaries)
     try:
         try:
             for machine in (near, far):
@@ -234,14 +244,17 @@ def main():
             print(f"skipped: cannot create network namespaces: {error.stderr.strip()}")
             return SKIPPED
         with tempfile.TemporaryDirectory() as base:
-            client_ports(base, near, far, {})
-            client_ports(base, near, far, {"broker": "PLAINTEXT", "coordinator": "HTTP"})
-            client_ports(base, near, far, {"broker": "HTTP,REGISTRY", "coordinator": "CLIENT"})
-            handovers(base, near, far, None)
-            handovers(base, near, far, "PLAINTEXT")
-            peer_ports(base, near, far, insecure="PEER")
-            peer_ports(base, near, far, key="the peer key of a test")
-            peer_ports(base, near, far)
+            for host in WAYS:
+                client_ports(base, near, far, {}, host)
+                handovers(base, near, far, None, host)
+                handovers(base, near, far, "PLAINTEXT", host)
+            for host in (NEAR, NEAR_V6):
+                client_ports(base, near, far, {"broker": "PLAINTEXT", "coordinator": "HTTP"}, host)
+                client_ports(base, near, far, {"broker": "HTTP,REGISTRY", "coordinator": "CLIENT"}, host)
+            for hosts in ((NEAR, FAR), (NEAR_V6, FAR_V6)):
+                peer_ports(base, near, far, insecure="PEER", hosts=hosts)
+                peer_ports(base, near, far, key="the peer key of a test", hosts=hosts)
+                peer_ports(base, near, far, hosts=hosts)
     except Failed as failure:
         print(f"FAILED: {failure}")
         return 1

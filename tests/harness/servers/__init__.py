@@ -20,6 +20,7 @@ package on its path.
     s3          signatures, and a client that looks into a bucket
     power_cut   disks that lose what was not synced
     isolation   a private loopback interface on which servers can be cut off, and folders in memory
+    machines    hosts on a private network, each with its own addresses, and a name server
     ports       free ports
 """
 
