@@ -5,7 +5,7 @@ image: ""
 # Always, IfNotPresent or Never. Empty for Kubernetes' choice, which is Always for the tag "latest" and for no tag.
 imagePullPolicy: ""
 imagePullSecrets: []
-# For pods with IPv6 addresses. The servers then listen on those too.
+# Listen on [::] instead of 0.0.0.0. Only images up to 0.3.0 need that for pods with IPv6 addresses.
 ipv6: false
 
 coordinators:
