@@ -27,7 +27,7 @@ pub use address::{host_of, host_port, is_loopback_host};
 pub use connection_limits::{
     ConnectionCounts, ConnectionLimits, ConnectionPermit, LimitKeys, SharedLimits,
 };
-pub use dial::{ResolvedAddress, resolve};
+pub use dial::{ResolvedAddress, await_lookups, resolve};
 pub use lookup::{SLOW_LOOKUP, look_up};
 pub use sockets::{BACKLOG_MIN, ListeningSockets, SocketOptions, bind};
 

@@ -4,12 +4,12 @@
 //!
 //! An upgrade must lock nobody out. A server therefore marks its data folders while they are new.
 //! Folders that hold data but no marker come from an earlier build, and their server stays open
-//! until `insecure.listeners` is set.
+//! at the addresses that it had then, until `insecure.listeners` is set.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,6 +19,7 @@ use tokio::net::TcpStream;
 use tracing::warn;
 
 use crate::log_throttle::LogThrottle;
+use crate::net::ListeningSockets;
 
 pub const KEY: &str = "insecure.listeners";
 
@@ -55,24 +56,31 @@ pub struct ProtectedMode {
 }
 
 /// A listener, as far as protected mode is concerned.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub struct GuardedListener<'a> {
     /// Its name in [`KEY`].
     pub name: &'a str,
-    /// All that it listens on.
-    pub addresses: &'a [SocketAddr],
+    pub sockets: &'a mut ListeningSockets,
     pub has_login: bool,
 }
 
 impl GuardedListener<'_> {
-    /// An address at which other machines reach it, if it has no login.
-    fn exposed_at(&self) -> Option<&SocketAddr> {
-        self.addresses.iter().find(|address| !self.has_login && !is_loopback(address))
+    fn is_exposed(&self) -> bool {
+        !self.has_login && !self.sockets.is_loopback()
     }
-}
 
-fn is_loopback(address: &SocketAddr) -> bool {
-    address.ip().to_canonical().is_loopback()
+    /// Earlier builds listened on the first address alone, but for `[::]`, which took IPv4 too. The
+    /// others are closed, not guarded: a client that cannot connect tries its next address.
+    fn keep_inherited_addresses(&mut self) {
+        let (first, count) = (self.sockets.address(), self.sockets.addresses().len());
+        if self.has_login || first.ip() == Ipv6Addr::UNSPECIFIED {
+            return;
+        }
+        self.sockets.retain_further(|address| address.ip().is_loopback());
+        if self.sockets.addresses().len() < count {
+            warn!("listener {} is limited to {first} until {KEY} is set", self.name);
+        }
+    }
 }
 
 impl ProtectedMode {
@@ -95,19 +103,19 @@ impl ProtectedMode {
     }
 
     /// The guard of a listener. Logs a warning if the listener is open to anyone.
-    pub fn guard(&self, listener: GuardedListener<'_>) -> PeerGuard {
-        // Earlier builds listened only on the first address of a name.
-        if self.is_inherited && !listener.addresses.first().is_some_and(is_loopback) {
-            return self.open(listener, INHERITED);
+    pub fn guard(&self, mut listener: GuardedListener<'_>) -> PeerGuard {
+        if self.is_inherited {
+            listener.keep_inherited_addresses();
+            return self.open(&listener, INHERITED);
         }
-        self.guard_without_inheritance(listener)
+        self.guard_without_inheritance(&listener)
     }
 
     /// Likewise, for a listener that was not open in earlier builds: their data does not open it.
-    pub fn guard_without_inheritance(&self, listener: GuardedListener<'_>) -> PeerGuard {
+    pub fn guard_without_inheritance(&self, listener: &GuardedListener<'_>) -> PeerGuard {
         if self.insecure.iter().any(|named| named.eq_ignore_ascii_case(listener.name)) {
             self.open(listener, "insecure.listeners names it")
-        } else if listener.exposed_at().is_some() {
+        } else if listener.is_exposed() {
             PeerGuard::local_only(listener.name)
         } else {
             PeerGuard::default()
@@ -115,10 +123,11 @@ impl ProtectedMode {
     }
 
     /// Lets a listener serve anyone. `reason` completes the warning.
-    pub fn open(&self, listener: GuardedListener<'_>, reason: &str) -> PeerGuard {
-        if let Some(address) = listener.exposed_at() {
-            let name = listener.name;
-            warn!("listener {name} ({address}) serves anyone without authentication: {reason}");
+    pub fn open(&self, listener: &GuardedListener<'_>, reason: &str) -> PeerGuard {
+        if listener.is_exposed() {
+            let addresses = listener.sockets.addresses().iter().map(ToString::to_string);
+            let (name, addresses) = (listener.name, addresses.collect::<Vec<_>>().join(", "));
+            warn!("listener {name} ({addresses}) serves anyone without authentication: {reason}");
             self.open.lock().push(name.to_owned());
         }
         PeerGuard::default()
@@ -221,16 +230,22 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
+    use crate::net::SocketOptions;
 
     const DATA: &str = "data";
 
-    fn guard(mode: &ProtectedMode, name: &str, list: &str, has_login: bool) -> PeerGuard {
-        let addresses: Vec<_> = list.split(' ').map(|address| address.parse().unwrap()).collect();
-        mode.guard(GuardedListener { name, addresses: &addresses, has_login })
+    fn listen_at(hosts: &str) -> ListeningSockets {
+        let address = |host: &str| SocketAddr::new(host.parse().unwrap(), 0);
+        let addresses: Vec<_> = hosts.split(' ').map(address).collect();
+        SocketOptions::default().listen_at(&addresses).unwrap()
+    }
+
+    fn guard(mode: &ProtectedMode, name: &str, hosts: &str, has_login: bool) -> PeerGuard {
+        mode.guard(GuardedListener { name, sockets: &mut listen_at(hosts), has_login })
     }
 
     fn is_open(mode: &ProtectedMode) -> bool {
-        guard(mode, "PLAINTEXT", "0.0.0.0:9092", false).0.is_none()
+        guard(mode, "PLAINTEXT", "0.0.0.0", false).0.is_none()
     }
 
     #[test]
@@ -253,17 +268,17 @@ mod tests {
         let (socket, near) = listener.accept().await.unwrap();
         let far = "192.0.2.1:1".parse().unwrap();
         let mode = ProtectedMode::new(Some(vec!["named".to_owned()]), &[], DATA);
-        let closed = guard(&mode, "OTHER", "0.0.0.0:1", false);
+        let closed = guard(&mode, "OTHER", "0.0.0.0", false);
         assert!(closed.admits(&socket, near) && !closed.admits(&socket, far));
-        assert!(guard(&mode, "SASL_SSL", "0.0.0.0:1", true).admits(&socket, far));
-        guard(&mode, "NAMED", "127.0.0.1:1", false);
+        assert!(guard(&mode, "SASL_SSL", "0.0.0.0", true).admits(&socket, far));
+        guard(&mode, "NAMED", "127.0.0.1", false);
         assert_eq!(mode.warning(), None, "no other machine reaches a loopback address");
-        assert!(guard(&mode, "NAMED", "[::]:1", false).admits(&socket, far));
+        assert!(guard(&mode, "NAMED", ":: 0.0.0.0", false).admits(&socket, far));
         assert_eq!(mode.open_listeners(), ["NAMED"]);
     }
 
-    #[test]
-    fn a_new_folder_stays_protected_once_it_has_data() {
+    #[tokio::test]
+    async fn a_new_folder_stays_protected_once_it_has_data() {
         let root = tempfile::tempdir().unwrap();
         let folders = [root.path().join("new")];
         assert!(!is_open(&ProtectedMode::new(None, &folders, DATA)));
@@ -271,8 +286,8 @@ mod tests {
         assert!(!is_open(&ProtectedMode::new(None, &folders, DATA)));
     }
 
-    #[test]
-    fn a_folder_of_an_earlier_build_stays_open_until_the_key_is_set() {
+    #[tokio::test]
+    async fn a_folder_of_an_earlier_build_stays_open_until_the_key_is_set() {
         let root = tempfile::tempdir().unwrap();
         let folders = [root.path().to_owned(), root.path().join("added disk")];
         fs::write(folders[0].join(DATA), "").unwrap();
@@ -282,14 +297,30 @@ mod tests {
         assert!(!is_open(&ProtectedMode::new(Some(Vec::new()), &folders, DATA)));
     }
 
-    #[test]
-    fn a_name_with_a_loopback_address_and_another_is_protected() {
+    #[tokio::test]
+    async fn a_name_with_a_loopback_address_and_another_is_protected() {
+        let mode = ProtectedMode::default();
+        assert!(guard(&mode, "PLAINTEXT", "::1 0.0.0.0", false).0.is_some());
+        assert!(guard(&mode, "PLAINTEXT", "::1 127.0.0.1", false).0.is_none());
+    }
+
+    #[tokio::test]
+    async fn a_folder_of_an_earlier_build_opens_no_further_address() {
         let root = tempfile::tempdir().unwrap();
-        let folders = [root.path().to_owned()];
-        fs::write(folders[0].join(DATA), "").unwrap();
-        for mode in [ProtectedMode::default(), ProtectedMode::new(None, &folders, DATA)] {
-            assert!(guard(&mode, "PLAINTEXT", "[::1]:1 [2001:db8::1]:1", false).0.is_some());
-            assert!(guard(&mode, "PLAINTEXT", "[::1]:1 127.0.0.1:1", false).0.is_none());
+        fs::write(root.path().join(DATA), "").unwrap();
+        let mode = ProtectedMode::new(None, &[root.path().to_owned()], DATA);
+        for (hosts, has_login, keeps_all) in [
+            ("0.0.0.0 ::", false, false),
+            ("127.0.0.1 ::", false, false),
+            ("0.0.0.0 ::", true, true),
+            (":: 0.0.0.0", false, true),
+            ("::1 127.0.0.1", false, true),
+        ] {
+            let mut sockets = listen_at(hosts);
+            let mut expected = sockets.addresses().to_vec();
+            expected.truncate(if keeps_all { 2 } else { 1 });
+            mode.guard(GuardedListener { name: "PLAINTEXT", sockets: &mut sockets, has_login });
+            assert_eq!(sockets.addresses(), expected, "{hosts}");
         }
     }
 

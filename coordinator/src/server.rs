@@ -126,18 +126,12 @@ impl Server {
         // Binds before loading the state, so that a port in use is reported immediately.
         let ports = Ports::open(&config, &mode).await?;
         let (client_address, secure_address) = (ports.client_address, ports.secure_address);
-        let http_sockets = ports.http.as_ref().map(Listener::sockets);
-        let http_address = http_sockets.map(ListeningSockets::address);
+        let http_address = ports.http.as_ref().map(|(listener, _)| listener.sockets().address());
         let session_tracker =
             SessionTracker::new(config.expiry_tick_ms, config.disconnect_grace_ms);
         let metrics = Arc::new(Metrics::default());
         let network = network_options(&config, &mode, login_log.clone()).await?;
         let peer_tls = network.as_ref().and_then(|network| network.security.tls.clone());
-        let token = &config.access.http_token;
-        let http_access =
-            http_sockets.map(|sockets| HttpAccess::new(token.clone(), sockets.addresses(), &mode));
-        let http_access = http_access.map(|access| access.with_tls(config.http_key_store.clone()));
-        let http_access = http_access.transpose()?;
         let options = EnsembleOptions {
             metrics: Arc::clone(&metrics),
             session_tracker: Arc::new(session_tracker),
@@ -174,13 +168,13 @@ impl Server {
             }
         };
         watch(access::PEER, peer_tls.as_ref().map(|tls| &tls.acceptor));
-        watch(HTTP, http_access.as_ref().and_then(HttpAccess::acceptor));
+        watch(HTTP, ports.http.as_ref().and_then(|(_, access)| access.acceptor()));
         for (listener, entrance) in ports.listeners {
             watch(access::TLS, entrance.acceptor.as_ref());
             let front_ends = Arc::clone(&front_ends);
             shutdown.spawn(front_ends.serve(listener, entrance, shutdown.clone()));
         }
-        if let Some((listener, access)) = ports.http.zip(http_access) {
+        if let Some((listener, access)) = ports.http {
             let (front_ends, disk) = (Arc::clone(&front_ends), disk.clone());
             shutdown.spawn(frontends::http::serve(
                 listener,
@@ -273,7 +267,7 @@ struct Ports {
     client_address: SocketAddr,
     secure_address: Option<SocketAddr>,
     /// For metrics and health checks.
-    http: Option<Listener>,
+    http: Option<(Listener, HttpAccess)>,
 }
 
 impl Ports {
@@ -293,9 +287,9 @@ impl Ports {
         let mut listeners = Vec::new();
         // Without a plain port there must be a TLS port.
         if !config.listen.is_empty() || config.tls.is_none() {
-            let bound = net::bind(&config.listen).await?;
-            let (name, addresses) = (access::CLIENT, bound.addresses());
-            let guard = mode.guard(GuardedListener { name, addresses, has_login });
+            let mut bound = net::bind(&config.listen).await?;
+            let (name, sockets) = (access::CLIENT, &mut bound);
+            let guard = mode.guard(GuardedListener { name, sockets, has_login });
             let entrance =
                 Entrance { acceptor: None, judges_later: false, guard, gateway: gateway.clone() };
             listeners.push((Listener::new(bound, limits, LIMIT_KEYS), entrance));
@@ -304,11 +298,12 @@ impl Ports {
         let mut secure_address = None;
         if let Some(tls) = &config.tls {
             let acceptor = Acceptor::new(&tls.acceptor_options())?;
-            let listener = Listener::new(net::bind(&tls.listen).await?, limits, LIMIT_KEYS);
-            let (name, addresses) = (access::TLS, listener.sockets().addresses());
+            let mut bound = net::bind(&tls.listen).await?;
+            let (name, sockets) = (access::TLS, &mut bound);
             let has_login = has_login || tls.client_auth == ClientAuth::Need;
-            let guard = mode.guard(GuardedListener { name, addresses, has_login });
-            secure_address = Some(listener.sockets().address());
+            let guard = mode.guard(GuardedListener { name, sockets, has_login });
+            secure_address = Some(bound.address());
+            let listener = Listener::new(bound, limits, LIMIT_KEYS);
             let (acceptor, judges_later) = (Some(acceptor), config.brokers_judge_certificates);
             listeners.push((listener, Entrance { acceptor, judges_later, guard, gateway }));
         }
@@ -317,7 +312,10 @@ impl Ports {
         let client_address = client_address.map_err(std::io::Error::from)?;
         let http = match &config.http_listen {
             Some(address) => {
-                Some(Listener::new(net::bind(address).await?, HTTP_LIMITS, LimitKeys::NONE))
+                let mut bound = net::bind(address).await?;
+                let access = HttpAccess::new(config.access.http_token.clone(), &mut bound, mode);
+                let access = access.with_tls(config.http_key_store.clone())?;
+                Some((Listener::new(bound, HTTP_LIMITS, LimitKeys::NONE), access))
             }
             None => None,
         };
@@ -366,13 +364,12 @@ async fn network_options(
     if config.ensemble.peer_listen.is_empty() {
         return Ok(None);
     }
-    let listener = net::bind(&config.ensemble.peer_listen).await?;
+    let mut listener = net::bind(&config.ensemble.peer_listen).await?;
     warn_of_unreachable_peer_port(&config.ensemble, &listener);
     let key: Arc<[u8]> = config.ensemble.peer_key.0.as_bytes().into();
     let tls = config.ensemble.peer_stores.as_ref().map(PeerTls::new).transpose()?;
     let has_login = tls.is_some() || !key.is_empty();
-    let guarded =
-        GuardedListener { name: access::PEER, addresses: listener.addresses(), has_login };
+    let guarded = GuardedListener { name: access::PEER, sockets: &mut listener, has_login };
     let guard = peer_guard(&config.ensemble, guarded, mode);
     Ok(Some(NetworkOptions { listener, key, security: PeerSecurity { tls, guard, login_log } }))
 }
@@ -394,13 +391,13 @@ fn peer_guard(
     mode: &ProtectedMode,
 ) -> PeerGuard {
     if ensemble.trusts_all {
-        return mode.open(listener, "peer.auth is none");
+        return mode.open(&listener, "peer.auth is none");
     }
     if listener.has_login || !ensemble.spans_network() {
         return mode.guard(listener);
     }
     // Earlier builds did not start with such a configuration, so this port has never been open.
-    let guard = mode.guard_without_inheritance(listener);
+    let guard = mode.guard_without_inheritance(&listener);
     if !mode.open_listeners().iter().any(|name| name == access::PEER) {
         tracing::warn!(
             "members on other machines are refused, because they cannot prove who they are \
@@ -451,8 +448,8 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn data_of_an_earlier_build_opens_the_peer_port_only_where_it_was_open() {
+    #[tokio::test]
+    async fn data_of_an_earlier_build_opens_the_peer_port_only_where_it_was_open() {
         let folder = ottla_testing::folder();
         std::fs::create_dir(folder.path().join(LOG_FOLDER)).unwrap();
         let is_open = |text: &str| {
@@ -461,8 +458,10 @@ mod tests {
             let Config { access, ensemble, .. } = Config::from_settings(&settings).unwrap();
             let folders = [folder.path().to_owned()];
             let mode = ProtectedMode::new(access.insecure_listeners, &folders, LOG_FOLDER);
-            let (name, addresses) = (access::PEER, &["192.0.2.1:1".parse().unwrap()]);
-            peer_guard(&ensemble, GuardedListener { name, addresses, has_login: false }, &mode);
+            let any = ["0.0.0.0:0".parse().unwrap()];
+            let (name, sockets) =
+                (access::PEER, &mut net::SocketOptions::default().listen_at(&any).unwrap());
+            peer_guard(&ensemble, GuardedListener { name, sockets, has_login: false }, &mode);
             !mode.open_listeners().is_empty()
         };
         let two = "members=1=192.0.2.1:1,2=192.0.2.2:1";

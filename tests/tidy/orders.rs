@@ -41,7 +41,7 @@ const COMMON: Order = &[
     ("kerberos", &["clock", "jaas", "java_pattern"]),
     ("net", &["backoff", "log_throttle"]),
     ("placement", &["types"]),
-    ("protected_mode", &["log_throttle"]),
+    ("protected_mode", &["net"]),
     ("tls", &["config", "log_throttle", "problems", "shutdown"]),
     ("http", &["metrics", "net", "protected_mode", "mac", "http_client", "tasks"]),
     ("http_client", &["net", "tls"]),

@@ -82,6 +82,10 @@ async fn ask_member(
 /// How long a member may take to answer a survey.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// How long a survey waits for slow lookups. With its other steps, this fits into the ten seconds
+/// that `ottla cluster health` allows. The next survey finds the results of even slower ones.
+const LOOKUPS_TIMEOUT: Duration = Duration::from_secs(6);
+
 /// A member that the leader has not heard for this long is missing from its ensemble. Members dial
 /// each other again every second.
 const SILENCE_MAX_MS: u64 = 3_000;
@@ -116,6 +120,7 @@ impl fmt::Display for TroubledMember {
 
 /// Asks all members at once, and returns those that are in trouble; `None` if none answers.
 pub async fn survey(addresses: &[String], login: &CoordinatorLogin) -> Option<Vec<TroubledMember>> {
+    let _ = tokio::time::timeout(LOOKUPS_TIMEOUT, net::await_lookups(addresses)).await;
     let answers = join_all(addresses.iter().map(|address| ask_in_time(address, login))).await;
     let answered = || answers.iter().flatten();
     let known = answered().max_by_key(|answer| (answer.is_from_leader(), answer.status.zxid))?;
@@ -145,10 +150,13 @@ pub async fn survey(addresses: &[String], login: &CoordinatorLogin) -> Option<Ve
         answer.is_from_leader() && answer.members.cluster_id == known.members.cluster_id
     });
     let leader = leaders.max_by_key(|answer| answer.status.figures.term);
+    let answering = checked.iter().flatten().flatten().count();
+    let may_elect = leader.is_some() || answering > checked.len() / 2;
     let members = known.members.members.iter().zip(&checked);
     let troubled = members.filter_map(|((id, member), answer)| {
         let listed = leader.and_then(|leader| leader.members.members.get(id));
-        let trouble = trouble(answer.as_ref(), listed.and_then(|listed| listed.silent_ms))?;
+        let silent_ms = listed.and_then(|listed| listed.silent_ms);
+        let trouble = trouble(answer.as_ref(), silent_ms, may_elect)?;
         let MemberInfo { client_address, peer_address, .. } = member;
         let address = if client_address.is_empty() { peer_address } else { client_address };
         Some(TroubledMember { id: *id, address: address.clone(), trouble })
@@ -156,25 +164,24 @@ pub async fn survey(addresses: &[String], login: &CoordinatorLogin) -> Option<Ve
     Some(troubled.collect())
 }
 
-/// Judges a member by its own answer, if it could be asked, and by the leader's.
+/// Judges a member by its own answer, if it could be asked, and by the leader's. Unless enough
+/// members run to elect a leader, it is not this one's fault that it has none.
 fn trouble(
     answer: Option<&Result<Ensemble, String>>,
     silent_ms: Option<u64>,
+    may_elect: bool,
 ) -> Option<MemberTrouble> {
     let is_unheard = silent_ms.is_some_and(|ms| ms > SILENCE_MAX_MS);
     match answer {
         Some(Err(reason)) => Some(MemberTrouble::NoAnswer(reason.clone())),
         Some(Ok(own)) if own.status.figures.is_stalled => Some(MemberTrouble::Stalled),
-        Some(Ok(own)) => {
-            (is_unheard || own.status.figures.is_leaderless).then_some(MemberTrouble::Missing)
-        }
+        Some(Ok(own)) => (is_unheard || may_elect && own.status.figures.is_leaderless)
+            .then_some(MemberTrouble::Missing),
         None => is_unheard.then(|| MemberTrouble::NoAnswer("the leader does not hear it".into())),
     }
 }
 
 async fn ask_in_time(address: &str, login: &CoordinatorLogin) -> Result<Ensemble, String> {
-    // A member whose name takes long to resolve is not down. The next lookup finds the result.
-    net::resolve(address).await.map_err(|error| error.to_string())?;
     let asked = tokio::time::timeout(SURVEY_TIMEOUT, ask_member(address, login, SURVEY_TIMEOUT));
     asked.await.unwrap_or(Err(AdminError::TimedOut)).map_err(|error| error.to_string())
 }

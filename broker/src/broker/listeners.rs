@@ -100,8 +100,8 @@ pub(crate) fn guard(config: &BrokerConfig, listeners: &mut [Bound]) -> Arc<Prote
     for bound in listeners {
         let client_auth = config.tls.get(&bound.name).map(|tls| tls.acceptor.client_auth);
         let has_login = bound.protocol.has_sasl() || client_auth == Some(ClientAuth::Need);
-        let (name, addresses) = (bound.name.as_str(), bound.sockets.addresses());
-        bound.guard = mode.guard(GuardedListener { name, addresses, has_login });
+        let (name, sockets) = (bound.name.as_str(), &mut bound.sockets);
+        bound.guard = mode.guard(GuardedListener { name, sockets, has_login });
     }
     Arc::new(mode)
 }

@@ -33,14 +33,14 @@ pub(crate) async fn start(
 ) -> Result<Option<SocketAddr>, Error> {
     background.spawn(pages.parts.metrics.clone().forget_idle_names(background.clone()));
     let Some(address) = &config.http_listen else { return Ok(None) };
-    let bound = net::bind(address).await.map_err(|error| {
+    let mut bound = net::bind(address).await.map_err(|error| {
         let text = format!("http.listen: cannot {error}");
         Error::Listen(std::io::Error::new(error.kind(), text))
     })?;
     let connections_max = pages.parts.descriptors.monitoring_max;
     let limits = ConnectionLimits { connections_max, ..ConnectionLimits::NONE };
     let (address, token) = (bound.address(), config.access.http_token.clone());
-    let access = HttpAccess::new(token, bound.addresses(), &pages.protected_mode);
+    let access = HttpAccess::new(token, &mut bound, &pages.protected_mode);
     let access = access.with_tls(config.access.http_key_store.clone());
     let access = access.map_err(|error| Error::Config(format!("TLS of http.listen: {error}")))?;
     if let Some(acceptor) = access.acceptor() {

@@ -49,11 +49,11 @@ impl RegistryPort {
 
     /// Applies protected mode. No earlier build had this port, so its data does not open it.
     pub(crate) fn guard(&mut self, config: &BrokerConfig, mode: &ProtectedMode) {
-        let (registry, addresses) = (&config.registry, self.sockets.addresses());
+        let registry = &config.registry;
         let client_auth = config.tls.get(&registry.secured_as).map(|tls| tls.acceptor.client_auth);
         let has_login = registry.protocol.has_sasl() || client_auth == Some(ClientAuth::Need);
-        let listener = GuardedListener { name: REGISTRY, addresses, has_login };
-        self.guard = mode.guard_without_inheritance(listener);
+        let listener = GuardedListener { name: REGISTRY, sockets: &mut self.sockets, has_login };
+        self.guard = mode.guard_without_inheritance(&listener);
         let is_exposed = self.tls.is_none() && !self.sockets.is_loopback();
         if has_login && is_exposed {
             tracing::warn!(

@@ -23,6 +23,7 @@ use arc_swap::ArcSwap;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use ottla_common::kafka_client::{ClientError, ClientOptions, Connection};
+use ottla_common::net;
 use ottla_common::types::{BrokerId, TopicPartition};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::metadata::MetadataRequest;
@@ -32,7 +33,7 @@ use parking_lot::Mutex;
 use tokio::time::timeout;
 
 pub use coordinators::CoordinatorKind;
-use identity::ClusterIdentity;
+use identity::{ClusterIdentity, as_outage};
 pub use metadata::{BrokerNode, ClusterMetadata, PartitionMetadata, TopicMetadata};
 pub use offsets::{
     EARLIEST_TIMESTAMP, EpochQuery, Isolation, LATEST_TIMESTAMP, ListedOffset, OffsetAnswer,
@@ -156,6 +157,13 @@ impl Cluster {
         self.inner.metadata.load_full()
     }
 
+    /// Waits for the lookups of the brokers' names, for a caller that will ask each broker once and
+    /// would otherwise take slow lookups for brokers that do not answer.
+    pub async fn await_lookups(&self) {
+        let addresses: Vec<_> = self.metadata().brokers.values().map(BrokerNode::address).collect();
+        net::await_lookups(&addresses).await;
+    }
+
     /// What an operation has been waiting for since `age` or longer, with the cause if it is known.
     pub fn waits_for(&self, age: Duration) -> Option<String> {
         self.inner.waits.older_than(age)
@@ -183,7 +191,7 @@ impl Cluster {
             let brokers: Vec<BrokerId> = self.metadata().brokers.keys().copied().collect();
             let chosen = fastrand::choice(brokers);
             if let Some(broker) = chosen
-                && let Ok(Ok(connection)) = timeout(STAGGER, self.connection(broker)).await
+                && let Ok(Ok(connection)) = timeout(STAGGER, self.known_connection(broker)).await
             {
                 return Ok(connection);
             }
@@ -311,12 +319,28 @@ impl Cluster {
 
     /// Returns the connection to a broker, and reconnects if it has closed.
     pub async fn connection(&self, broker: BrokerId) -> Result<Connection, ClientError> {
+        self.unless_moved(broker, self.known_connection(broker).await).await
+    }
+
+    /// Likewise, without a refresh, for callers that may be part of one.
+    async fn known_connection(&self, broker: BrokerId) -> Result<Connection, ClientError> {
         self.shared_connection(&self.address(broker)?, Some(broker)).await
+    }
+
+    /// Another cluster at a broker's address is final only if the broker still advertises it.
+    async fn unless_moved(
+        &self,
+        broker: BrokerId,
+        connected: Result<Connection, ClientError>,
+    ) -> Result<Connection, ClientError> {
+        let Err(ClientError::OtherCluster { address, .. }) = &connected else { return connected };
+        self.refresh(&[]).boxed().await?;
+        if self.address(broker)? == *address { connected } else { connected.map_err(as_outage) }
     }
 
     /// Opens a connection that nothing else uses, for requests that the broker may hold.
     pub async fn own_connection(&self, broker: BrokerId) -> Result<Connection, ClientError> {
-        self.open(&self.address(broker)?).await
+        self.unless_moved(broker, self.open(&self.address(broker)?).await).await
     }
 
     /// Likewise, to the address of one of the brokers and with other options.
@@ -357,7 +381,7 @@ impl Cluster {
         };
         let connect = Connection::connect_once(address, options);
         let connection = pinned.refused_logins.attempt(address, connect).await?;
-        self.inner.identity.verify(&connection).await.map_err(pinned::as_outage)?;
+        self.inner.identity.verify(&connection).await.map_err(as_outage)?;
         Ok(connection)
     }
 
@@ -386,7 +410,7 @@ impl Cluster {
         }
         let others = metadata.brokers.iter().filter(|(_, it)| !stalled.contains_key(&it.address()));
         let others: Vec<BrokerId> = others.map(|(broker, _)| *broker).collect();
-        let known = others.into_iter().map(|broker| self.connection(broker).boxed());
+        let known = others.into_iter().map(|broker| self.known_connection(broker).boxed());
         let slow = stalled.into_values().map(|connection| async { Ok(connection) }.boxed());
         let bootstrap = self.inner.bootstrap.iter().map(|address| self.open(address).boxed());
         let attempts: Vec<_> = known.chain(slow).chain(bootstrap).collect();
@@ -434,7 +458,7 @@ impl Cluster {
     /// slow: brokers forward such requests.
     pub(crate) async fn controller_connection(&self) -> Result<Connection, ClientError> {
         if let Some(controller) = self.metadata().controller
-            && let Ok(Ok(connection)) = timeout(STAGGER, self.connection(controller)).await
+            && let Ok(Ok(connection)) = timeout(STAGGER, self.known_connection(controller)).await
         {
             return Ok(connection);
         }

@@ -45,7 +45,7 @@ pub(super) async fn ask_each(
     brokers.iter().map(|broker| broker.0).zip(join_all(asked).await).collect()
 }
 
-/// The coordinators that are down or stalled; `None` if no broker says, or not to this client.
+/// The coordinators that are in trouble; `None` if no broker says, or not to this client.
 /// Believes the broker that reaches the most members: another may be cut off itself.
 pub(super) async fn troubled_coordinators(
     cluster: &Cluster,

@@ -42,6 +42,8 @@ pub enum AdminError {
     WrongAnswer,
     #[error("the address leads to a member of another ensemble")]
     OtherEnsemble,
+    #[error("the lookup of its name has not ended yet")]
+    NotResolved,
 }
 
 #[derive(Debug)]
@@ -54,8 +56,9 @@ pub struct AdminClient {
 }
 
 impl AdminClient {
-    /// Connects to the member at `address`. `timeout` applies to connecting, and to each silence of
-    /// the member during a request: a piece of a backup may take longer on a slow line.
+    /// Connects to the member at `address`. `timeout` applies to the lookup, to connecting, and to
+    /// each silence of the member during a request: a piece of a backup may take longer on a slow
+    /// line. A caller that has more time for the lookup calls [`net::await_lookups`] first.
     pub async fn connect(address: &str, timeout: Duration) -> Result<Self, AdminError> {
         Self::connect_as(address, &CoordinatorLogin::default(), timeout).await
     }
@@ -66,7 +69,8 @@ impl AdminClient {
         login: &CoordinatorLogin,
         timeout: Duration,
     ) -> Result<Self, AdminError> {
-        let address = net::resolve(address).await.map_err(CodecError::from)?;
+        let address = tokio::time::timeout(timeout, net::resolve(address)).await;
+        let address = address.map_err(|_| AdminError::NotResolved)?.map_err(CodecError::from)?;
         let opening = async {
             let stream = login.dial(&address).await.map_err(CodecError::from)?;
             let (read, member_id) = (BytesMut::new(), MemberId(0));

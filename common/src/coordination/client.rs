@@ -45,8 +45,8 @@ pub use self::addresses::member_addresses;
 use super::login::CoordinatorLogin;
 use super::protocol::{Acl, CoordinationError, Op, Request, Response, ServerFrame};
 use crate::clock::monotonic_ms;
-use crate::tasks;
 use crate::types::{SessionId, Zxid};
+use crate::{net, tasks};
 
 /// The ACL of a new node at a path.
 pub type NodeAcl = fn(&str) -> Vec<Acl>;
@@ -269,12 +269,24 @@ impl Client {
 
     /// Waits until a member serves the session, at most for the request timeout.
     pub async fn connected(&self) -> Result<(), CoordinationClientError> {
+        self.connected_within(self.shared.request_timeout).await
+    }
+
+    /// Likewise, at most for `timeout`. The lookups of the members' names do not count.
+    pub async fn connected_within(&self, timeout: Duration) -> Result<(), CoordinationClientError> {
         let mut state = self.session();
         let connected = state.wait_for(|state| matches!(state, SessionState::Connected { .. }));
-        match tokio::time::timeout(self.shared.request_timeout, connected).await {
-            Ok(Ok(_)) => Ok(()),
-            _ => Err(self.unreachable()),
-        }
+        let timed_out = async {
+            let addresses = self.shared.known_addresses.lock().in_order(0);
+            net::await_lookups(&addresses).await;
+            tokio::time::sleep(timeout).await;
+        };
+        let is_connected = tokio::select! {
+            biased;
+            connected = connected => connected.is_ok(),
+            () = timed_out => false,
+        };
+        if is_connected { Ok(()) } else { Err(self.unreachable()) }
     }
 
     /// Completes when no member has served the session for this long, counted from the call at the

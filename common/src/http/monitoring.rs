@@ -18,7 +18,6 @@
 //! threads, and a page that would wait for them shows what it has.
 
 use std::fmt;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,7 +31,7 @@ use super::{Credentials, Handler, Hosts, HttpRequest, HttpResponse, ServerOption
 use crate::config::Secret;
 use crate::mac::secrets_equal;
 use crate::metrics::{BOUNDS_MICROS, Durations};
-use crate::net::Listener;
+use crate::net::{Listener, ListeningSockets};
 use crate::protected_mode::{self, GuardedListener, PeerGuard, ProtectedMode};
 use crate::shutdown::Shutdown;
 use crate::tasks;
@@ -100,10 +99,14 @@ pub struct HttpAccess {
 }
 
 impl HttpAccess {
-    /// For a server that listens on `addresses`. `token` is `http.auth.token`.
-    pub fn new(token: Option<Secret>, addresses: &[SocketAddr], mode: &ProtectedMode) -> Self {
+    /// For a server that listens on `sockets`. `token` is `http.auth.token`.
+    pub fn new(
+        token: Option<Secret>,
+        sockets: &mut ListeningSockets,
+        mode: &ProtectedMode,
+    ) -> Self {
         let (name, has_login) = (protected_mode::HTTP, token.is_some());
-        Self { token, guard: mode.guard(GuardedListener { name, addresses, has_login }), tls: None }
+        Self { token, guard: mode.guard(GuardedListener { name, sockets, has_login }), tls: None }
     }
 
     /// Serves HTTPS if there is a key store, which is read now.
@@ -303,8 +306,9 @@ mod tests {
 
     fn monitor(token: Option<&str>) -> Monitor {
         let token = token.map(|token| Secret::new(token.to_owned()));
-        let address = "0.0.0.0:1".parse().unwrap();
-        let access = HttpAccess::new(token, &[address], &ProtectedMode::default());
+        let any = ["0.0.0.0:0".parse().unwrap()];
+        let mut sockets = crate::net::SocketOptions::default().listen_at(&any).unwrap();
+        let access = HttpAccess::new(token, &mut sockets, &ProtectedMode::default());
         Monitor::new(Arc::new(Ailing), access)
     }
 
@@ -348,11 +352,11 @@ mod tests {
     async fn with_a_key_store_the_port_speaks_only_tls() {
         let fixtures = concat!(env!("CARGO_MANIFEST_DIR"), "/src/tls/fixtures");
         let store = |name| Some(Store::file(format!("{fixtures}/{name}")));
-        let bound = crate::net::bind("127.0.0.1:0").await.unwrap();
+        let mut bound = crate::net::bind("127.0.0.1:0").await.unwrap();
         let address = bound.address();
         let limits =
             ConnectionLimits { connections_max: 9, connections_per_ip_max: 9, loopback_reserve: 0 };
-        let access = HttpAccess::new(None, &[address], &ProtectedMode::default());
+        let access = HttpAccess::new(None, &mut bound, &ProtectedMode::default());
         let (access, shutdown) = (access.with_tls(store("server.pem")).unwrap(), Shutdown::new());
         let listener = Listener::new(bound, limits, LimitKeys::NONE);
         shutdown.spawn(serve(listener, Arc::new(Ailing), access, shutdown.clone()));

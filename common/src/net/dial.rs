@@ -19,6 +19,9 @@ use super::lookup::look_up;
 /// How long an attempt runs alone before the next address is tried too.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
+/// How long [`await_lookups`] waits for the other names after the first.
+const STRAGGLERS_WAIT: Duration = Duration::from_secs(1);
+
 /// A host and a port, with the addresses that the host had just now.
 #[derive(Clone, Debug)]
 pub struct ResolvedAddress {
@@ -30,6 +33,15 @@ pub struct ResolvedAddress {
 pub async fn resolve(address: &str) -> io::Result<ResolvedAddress> {
     let (host, port) = split_host_port(address)?;
     Ok(ResolvedAddress { host: host.to_owned(), addresses: look_up(host, port).await? })
+}
+
+/// Waits for the lookups of several addresses, so that a timer that starts afterwards does not count
+/// them: the results of slow lookups are kept. A silent name server delays all names alike. So once
+/// one is resolved, the others get only a little longer, and one name that hangs costs little.
+pub async fn await_lookups(addresses: &[String]) {
+    let mut lookups: FuturesUnordered<_> = addresses.iter().map(|each| resolve(each)).collect();
+    while let Some(Err(_)) = lookups.next().await {}
+    let _ = timeout(STRAGGLERS_WAIT, lookups.count()).await;
 }
 
 impl ResolvedAddress {

@@ -6,10 +6,9 @@ use std::io::ErrorKind::{AddrInUse, AddrNotAvailable};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::task::Poll;
 
-use rustix::io::Errno;
 use rustix::net::sockopt::set_ipv6_v6only;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
-use tracing::warn;
+use tracing::{info, warn};
 
 use super::address::{is_loopback_host, split_host_port};
 use super::lookup::look_up;
@@ -66,7 +65,7 @@ impl SocketOptions {
     pub async fn listen(&self, host: &str, port: u16) -> io::Result<ListeningSockets> {
         let [any_v4, any_v6] = [Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into()]
             .map(|ip: IpAddr| SocketAddr::new(ip, port));
-        let found = if host.is_empty() { vec![any_v4] } else { look_up(host, port).await? };
+        let found = if host.is_empty() { vec![any_v6] } else { look_up(host, port).await? };
         if found == [any_v6] {
             return self.listen_at(&[any_v6, any_v4]);
         }
@@ -78,7 +77,7 @@ impl SocketOptions {
         // The host asks only for IPv4, so another program may have the port for IPv6.
         self.listen_at(&[any_v4, any_v6]).or_else(|error| {
             let sockets = self.listen_at(&[any_v4])?;
-            warn!("port {port} serves only IPv4: cannot listen on {any_v6}: {error}");
+            warn!("port {port} serves only IPv4: cannot listen on {error}");
             Ok(sockets)
         })
     }
@@ -98,7 +97,7 @@ impl SocketOptions {
 
     fn listen_once(&self, wanted: &[SocketAddr]) -> io::Result<ListeningSockets> {
         let mut bound = ListeningSockets { sockets: Vec::new(), addresses: Vec::new(), turn: 0 };
-        let mut absence = None;
+        let mut skipped = Vec::new();
         for &(mut address) in wanted {
             address.set_ip(address.ip().to_canonical());
             address.set_port(bound.addresses.first().unwrap_or(&address).port());
@@ -110,12 +109,21 @@ impl SocketOptions {
                     bound.addresses.push(socket.local_addr()?);
                     bound.sockets.push(socket);
                 }
-                Err(error) if is_absent(&error) => absence = Some(error),
-                Err(error) => return Err(error),
+                // Two servers must not share a name, with one address each.
+                Err(error) if error.kind() == AddrInUse && wanted.len() > 1 => {
+                    return Err(io::Error::new(AddrInUse, format!("{address}: {error}")));
+                }
+                Err(error) => skipped.push((address, error)),
             }
         }
         if bound.sockets.is_empty() {
-            return Err(absence.unwrap_or_else(|| AddrNotAvailable.into()));
+            // A refusal says more than an address that this machine lacks.
+            let errors = skipped.into_iter().map(|(_, error)| error);
+            let error = errors.min_by_key(|error| error.kind() == AddrNotAvailable);
+            return Err(error.unwrap_or_else(|| AddrNotAvailable.into()));
+        }
+        for (address, error) in skipped {
+            info!("not listening on {address}: {error}");
         }
         Ok(bound)
     }
@@ -137,13 +145,6 @@ impl SocketOptions {
         socket.bind(address)?;
         socket.listen(self.backlog)
     }
-}
-
-/// Whether the machine lacks the address or its family. A link-local address without its interface
-/// is invalid.
-fn is_absent(error: &io::Error) -> bool {
-    let absences = [Errno::ADDRNOTAVAIL, Errno::AFNOSUPPORT, Errno::PROTONOSUPPORT, Errno::INVAL];
-    Errno::from_io_error(error).is_some_and(|errno| absences.contains(&errno))
 }
 
 impl ListeningSockets {
@@ -174,6 +175,16 @@ impl ListeningSockets {
         }
     }
 
+    /// Closes the sockets after the first whose addresses `is_kept` rejects.
+    pub fn retain_further(&mut self, is_kept: impl Fn(&SocketAddr) -> bool) {
+        for index in (1..self.addresses.len()).rev() {
+            if !is_kept(&self.addresses[index]) {
+                self.addresses.remove(index);
+                close(&self.sockets.remove(index));
+            }
+        }
+    }
+
     /// Lets the current runtime drive the sockets, in place of the one that has bound them.
     pub fn into_current_runtime(mut self) -> io::Result<Self> {
         let moved = self.sockets.drain(..).map(|socket| TcpListener::from_std(socket.into_std()?));
@@ -195,13 +206,15 @@ impl ListeningSockets {
 
 impl Drop for ListeningSockets {
     fn drop(&mut self) {
-        // Closing a socket is not enough. A child process that any thread is starting has a copy of
-        // the descriptor until it calls `exec`, and would keep the port for that long. Only Linux
-        // can shut a listening socket down.
-        for socket in &self.sockets {
-            let _ = rustix::net::shutdown(socket, rustix::net::Shutdown::Read);
-        }
+        self.sockets.iter().for_each(close);
     }
+}
+
+/// Dropping a socket is not enough. A child process that any thread is starting has a copy of the
+/// descriptor until it calls `exec`, and would keep the port for that long. Only Linux can shut a
+/// listening socket down.
+fn close(socket: &TcpListener) {
+    let _ = rustix::net::shutdown(socket, rustix::net::Shutdown::Read);
 }
 
 #[cfg(test)]

@@ -189,7 +189,9 @@ impl Service {
                 peer_address: member.peer_address.clone(),
                 client_address: member.client_address.clone(),
                 acknowledged: acknowledged(*id),
-                silent_ms: progress(*id).map(|progress| progress.silent_ms),
+                silent_ms: progress(*id)
+                    .filter(|found| !found.is_alive)
+                    .map(|found| found.silent_ms),
             };
             (*id, info)
         });

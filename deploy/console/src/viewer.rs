@@ -249,10 +249,27 @@ impl Viewer {
         // The bootstrap servers decide which cluster is shown, and may lead to a new one by now.
         if matches!(read, Err(ClientError::OtherCluster { .. })) {
             *reader = None;
-            self.admin.lock().take();
-            self.registry.lock().take();
         }
         read
+    }
+
+    /// Drops all that belongs to another cluster than `cluster_id`.
+    fn forget_other_cluster(&self, cluster_id: &str) {
+        let is_other = |admin: &mut Admin| {
+            admin.cluster().metadata().cluster_id.as_deref().is_some_and(|id| id != cluster_id)
+        };
+        if self.admin.lock().take_if(is_other).is_some() {
+            self.registry.lock().take();
+        }
+        let shown = self.observed.borrow().snapshot.cluster_id.clone();
+        if !shown.is_empty() && shown != cluster_id {
+            tracing::warn!(
+                "the bootstrap servers now lead to cluster {cluster_id:?}, not {shown:?}"
+            );
+            *self.history.lock() = History::default();
+            self.answers.lock().clear();
+            self.observed.send_modify(|observed| observed.snapshot = Arc::default());
+        }
     }
 
     async fn read_from(
@@ -266,6 +283,9 @@ impl Viewer {
                 let timeout_ms = &mut options.client.request_timeout_ms;
                 *timeout_ms = POLL_REQUEST_TIMEOUT_MS.min(*timeout_ms);
                 let admin = self.connect(options).await?;
+                if let Some(cluster_id) = &admin.cluster().metadata().cluster_id {
+                    self.forget_other_cluster(cluster_id);
+                }
                 reader.insert(SnapshotReader::new(admin, self.options.connect.clone()))
             }
         };

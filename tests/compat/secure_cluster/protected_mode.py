@@ -193,6 +193,25 @@ def handovers(base, near, far, insecure, host):
             check_refusal_is_logged(broker, "PLAINTEXT", WAYS[host])
 
 
+def inherited_data(base, near, far):
+    """Data without the marker keeps its listeners open where they were, which is not on IPv6."""
+    print("data from a build without protected mode")
+    with Servers(base) as servers:
+        both = servers.coordinator(near, None), servers.broker(near, None)
+        servers.until(lambda: near.get(BROKER_HTTP_PORT, "/ready").startswith("200"), "the broker is ready")
+        for server in reversed(both):
+            server.terminate()
+            os.remove(os.path.join(server.folder, "protected-mode"))
+        for server in both:
+            server.start()
+        servers.until(lambda: near.get(BROKER_HTTP_PORT, "/ready").startswith("200"), "the broker is ready again")
+        for port in (KAFKA_PORT, CLIENT_PORT):
+            check(far.run(sys.executable, "-c", LIST_GROUPS, NEAR, port).returncode == 0, f"port {port} serves the other machine on IPv4")
+        for port in (KAFKA_PORT, CLIENT_PORT, BROKER_HTTP_PORT, COORDINATOR_HTTP_PORT):
+            refusal = far.run(sys.executable, "-c", LIST_GROUPS, NEAR_V6, port).stderr
+            check("ConnectionRefusedError" in refusal, f"port {port} is closed on IPv6")
+
+
 def peer_ports(base, near, far, insecure=None, key=None, hosts=(NEAR, FAR)):
     """Members on two machines always start, and form an ensemble only with a key or an open peer port."""
     print(f"members at {hosts}, insecure.listeners: {insecure or 'not set'}, peer.key: {'set' if key else 'not set'}")
@@ -251,6 +270,7 @@ def main():
             for host in (NEAR, NEAR_V6):
                 client_ports(base, near, far, {"broker": "PLAINTEXT", "coordinator": "HTTP"}, host)
                 client_ports(base, near, far, {"broker": "HTTP,REGISTRY", "coordinator": "CLIENT"}, host)
+            inherited_data(base, near, far)
             for hosts in ((NEAR, FAR), (NEAR_V6, FAR_V6)):
                 peer_ports(base, near, far, insecure="PEER", hosts=hosts)
                 peer_ports(base, near, far, key="the peer key of a test", hosts=hosts)

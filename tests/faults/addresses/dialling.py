@@ -21,15 +21,25 @@ TIMEOUT_S = 90
 
 def start_broker(machine: Machine, coordinators: str, more: dict[str, object] | None = None) -> Process:
     name = machine.name
-    return machine.start(f"broker-{name}", f"broker --id {name[-1]} --dir broker-{name} --coordinators {coordinators}", {
-        "listeners": "PLAINTEXT://:9092", "advertised.listeners": f"PLAINTEXT://{name}:9092",
-        "insecure.listeners": "PLAINTEXT,REGISTRY", "schema.registry.listen": ":8081", **(more or {})})
+    return machine.start(
+        f"broker-{name}",
+        f"broker --id {name[-1]} --dir broker-{name} --coordinators {coordinators}",
+        {
+            "listeners": "PLAINTEXT://:9092",
+            "advertised.listeners": f"PLAINTEXT://{name}:9092",
+            "insecure.listeners": "PLAINTEXT,REGISTRY",
+            "schema.registry.listen": ":8081",
+            **(more or {}),
+        },
+    )
 
 
 def start_member(machine: Machine, names: list[str]) -> Process:
     members = ",".join(f"{name[-1]}={name}:2888;{name}:2181" for name in names)
     settings = {**OPEN_COORDINATOR, "members": members, "peer.listen": "0.0.0.0:2888", "peer.key": "the peer key of a test"}
-    return machine.serve(f"member-{machine.name}", f"coordinator serve --id {machine.name[-1]} --dir member-{machine.name}", settings)
+    return machine.serve(
+        f"member-{machine.name}", f"coordinator serve --id {machine.name[-1]} --dir member-{machine.name}", settings
+    )
 
 
 def an_address_that_drops_packets_is_passed_over(site: Site) -> None:
@@ -65,6 +75,25 @@ def a_cluster_starts_while_lookups_are_slow(site: Site) -> None:
     site.here.ottla("coordinator verify -c node1:2181")
     site.here.ottla("coordinator get /cluster/id -c node1:2181")
     site.here.ottla("cluster health --wait --timeout 150s --brokers 3 --ensemble -b node1:9092")
+    site.here.ottla("cluster health --brokers 3 -b node1:9092")
+    assert site.here.attempt("cluster status -b node1:9092").stderr.count("Warning") == 0
+
+
+def a_name_that_hangs_hides_no_other_coordinator(site: Site) -> None:
+    site.here.set_addresses("192.0.2.1")
+    site.serve_names_slowly({}, LOOKUP_S)
+    names = {f"node{number}": [f"192.0.2.1{number}"] for number in (1, 2, 3)}
+    site.set_names(names)
+    members = [start_member(site.add(name, *addresses), list(names)) for name, addresses in names.items()]
+    site.here.serve(
+        "broker", "broker --id 1 --dir broker --listen 127.0.0.1:9092 --coordinators node1:2181,node2:2181,node3:2181"
+    )
+    members[2].kill()
+    del names["node3"]
+    site.set_names(names)
+    site.here.ottla("cluster health --wait")
+    assert "coordinator 3 at node3:2181 is down" in site.here.attempt("cluster health").stderr
+    site.here.ottla("coordinator get /cluster/id -c node3:2181,node1:2181")
 
 
 def followers_find_a_leader_at_its_new_address(site: Site) -> None:
@@ -123,11 +152,27 @@ def forward(port: int, host: str, to_port: int) -> None:
 def start_local_cluster(machine: Machine, name: str) -> list[Process]:
     """Three coordinators and a broker, which all know themselves as localhost."""
     members = ",".join(f"{number}=localhost:288{number};localhost:218{number}" for number in (1, 2, 3))
-    servers = [machine.serve(f"{name}-{number}", f"coordinator serve --id {number} --dir {name}-{number}",
-                             {**OPEN_COORDINATOR, "listen": f"0.0.0.0:218{number}", "members": members}) for number in (1, 2, 3)]
-    servers.append(machine.serve(name, f"broker --id 1 --dir {name} --coordinators localhost:2181", {
-        "listeners": "PLAINTEXT://:9092", "advertised.listeners": "PLAINTEXT://localhost:9092", "insecure.listeners": "PLAINTEXT",
-        "schema.registry.listen": "localhost:8081", "group.initial.rebalance.delay.ms": 0}))
+    servers = [
+        machine.serve(
+            f"{name}-{number}",
+            f"coordinator serve --id {number} --dir {name}-{number}",
+            {**OPEN_COORDINATOR, "listen": f"0.0.0.0:218{number}", "members": members},
+        )
+        for number in (1, 2, 3)
+    ]
+    servers.append(
+        machine.serve(
+            name,
+            f"broker --id 1 --dir {name} --coordinators localhost:2181",
+            {
+                "listeners": "PLAINTEXT://:9092",
+                "advertised.listeners": "PLAINTEXT://localhost:9092",
+                "insecure.listeners": "PLAINTEXT",
+                "schema.registry.listen": "localhost:8081",
+                "group.initial.rebalance.delay.ms": 0,
+            },
+        )
+    )
     machine.ottla("produce orders", f"of {name}\n")
     machine.ottla(f"topics create only-{name}")
     Path("schema.avsc").write_text('"string"')
@@ -149,12 +194,17 @@ def commands_stay_with_the_cluster_behind_a_forwarded_port(site: Site) -> None:
 
     before = state()
     for line in [
-        "consume orders --from-beginning --exit-at-end", "consume orders --from-beginning --exit-at-end --group readers",
-        "produce orders", "bench latency orders --records 1", "schemas list", "schemas register stray-value schema.avsc",
+        "consume orders --from-beginning --exit-at-end",
+        "consume orders --from-beginning --exit-at-end --group readers",
+        "produce orders",
+        "bench latency orders --records 1",
+        "schemas list",
+        "schemas register stray-value schema.avsc",
     ]:
         result = site.here.attempt(f"{line} -b localhost:19092", "stray\n")
         assert result.returncode != 0, line
         assert "belongs to cluster" in result.stderr, (line, result.stderr)
+        assert "timed out" not in result.stderr, (line, result.stderr)
     assert "only-named" in site.here.ottla("topics list -b localhost:19092")
     site.here.ottla("topics delete orders -b localhost:19092")
     assert "orders" not in far.ottla("topics list")
@@ -180,12 +230,19 @@ def a_console_follows_its_bootstrap_address_to_a_new_cluster(site: Site) -> None
             for server in servers:
                 server.kill()
             start_local_cluster(site.here, name)
-        for page, text in ("topics", f"only-{name}"), ("schemas", f"{name}-value"), ("topics/orders/records", f"of {name}"):
+        for page, text in ("topics", f"only-{name}"), ("schemas", f"{name}-value"), ("topics/orders", f"of {name}"):
             until(lambda page=page, text=text: shows(page, text), f"the console shows {text}")
-    assert not has_logged(console, "panicked")
+    assert has_logged(console, "the bootstrap servers now lead to cluster")
 
 
 if __name__ == "__main__":
-    sys.exit(run_cases(
-        an_address_that_drops_packets_is_passed_over, a_cluster_starts_while_lookups_are_slow, followers_find_a_leader_at_its_new_address,
-        commands_stay_with_the_cluster_behind_a_forwarded_port, a_console_follows_its_bootstrap_address_to_a_new_cluster))
+    sys.exit(
+        run_cases(
+            an_address_that_drops_packets_is_passed_over,
+            a_cluster_starts_while_lookups_are_slow,
+            a_name_that_hangs_hides_no_other_coordinator,
+            followers_find_a_leader_at_its_new_address,
+            commands_stay_with_the_cluster_behind_a_forwarded_port,
+            a_console_follows_its_bootstrap_address_to_a_new_cluster,
+        )
+    )

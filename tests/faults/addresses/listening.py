@@ -34,16 +34,39 @@ def every_port_serves_all_addresses_of_its_host(site: Site) -> None:
     site.here.set_addresses("192.0.2.1", "192.0.2.2", "2001:db8::1")
     site.set_names({"both": ["192.0.2.1", "2001:db8::1", "192.0.2.99"]})
     everywhere = ["127.0.0.1", "::1", "192.0.2.1", "192.0.2.2", "2001:db8::1"]
-    served = {"localhost": everywhere[:2], "both": ["192.0.2.1", "2001:db8::1"], "0.0.0.0": everywhere, "[::]": everywhere, "": everywhere}
+    served = {
+        "localhost": everywhere[:2],
+        "both": ["192.0.2.1", "2001:db8::1"],
+        "0.0.0.0": everywhere,
+        "[::]": everywhere,
+        "": everywhere,
+    }
     for number, (host, expected) in enumerate(served.items()):
         at = "both" if host == "both" else "localhost"
         servers = [
-            site.here.serve(f"coordinator{number}", f"coordinator serve --dir c{number}", {
-                "listen": f"{host}:2181", "members": f"1={at}:2888", "peer.listen": f"{host}:2888", "http.listen": f"{host}:9181"}),
-            site.here.serve(f"broker{number}", f"broker --id 1 --dir b{number} --coordinators {at}:2181", {
-                "listeners": f"PLAINTEXT://{host}:9092", "advertised.listeners": f"PLAINTEXT://{at}:9092",
-                "http.listen": f"{host}:9180", "schema.registry.listen": f"{host}:8081"}),
-            until_logged(site.here.start(f"console{number}", f"console -b {at}:9092 --listen {host}:9080 --insecure"), "read-only"),
+            site.here.serve(
+                f"coordinator{number}",
+                f"coordinator serve --dir c{number}",
+                {
+                    "listen": f"{host}:2181",
+                    "members": f"1={at}:2888",
+                    "peer.listen": f"{host}:2888",
+                    "http.listen": f"{host}:9181",
+                },
+            ),
+            site.here.serve(
+                f"broker{number}",
+                f"broker --id 1 --dir b{number} --coordinators {at}:2181",
+                {
+                    "listeners": f"PLAINTEXT://{host}:9092",
+                    "advertised.listeners": f"PLAINTEXT://{at}:9092",
+                    "http.listen": f"{host}:9180",
+                    "schema.registry.listen": f"{host}:8081",
+                },
+            ),
+            until_logged(
+                site.here.start(f"console{number}", f"console -b {at}:9092 --listen {host}:9080 --insecure"), "read-only"
+            ),
         ]
         for port in 2181, 2888, 9181, 9092, 9180, 8081, 9080:
             found = [address for address in everywhere if accepts(address, port)]
@@ -57,9 +80,16 @@ def the_families_of_a_port_can_be_taken_apart(site: Site) -> None:
     with socket.create_server(("::", 2181), family=socket.AF_INET6):
         coordinator = site.here.serve("coordinator", "coordinator serve --dir c --listen 0.0.0.0:2181")
         assert has_logged(coordinator, "port 2181 serves only IPv4")
-    site.here.serve("broker", "broker --id 1 --dir b --coordinators 127.0.0.1:2181", {
-        "listeners": "FOUR://0.0.0.0:9092,SIX://[::]:9092", "advertised.listeners": "FOUR://127.0.0.1:9092,SIX://[::1]:9092",
-        "listener.security.protocol.map": "FOUR:PLAINTEXT,SIX:PLAINTEXT", "inter.broker.listener.name": "FOUR"})
+    site.here.serve(
+        "broker",
+        "broker --id 1 --dir b --coordinators 127.0.0.1:2181",
+        {
+            "listeners": "FOUR://0.0.0.0:9092,SIX://[::]:9092",
+            "advertised.listeners": "FOUR://127.0.0.1:9092,SIX://[::1]:9092",
+            "listener.security.protocol.map": "FOUR:PLAINTEXT,SIX:PLAINTEXT",
+            "inter.broker.listener.name": "FOUR",
+        },
+    )
     for address in "127.0.0.1:9092", "[::1]:9092":
         assert address in site.here.ottla(f"cluster describe -b {address}")
     second = site.here.attempt("coordinator serve --dir second --listen localhost:2181")
@@ -71,8 +101,11 @@ def a_machine_without_ipv6_listens_on_ipv4(site: Site) -> None:
     for scope in "all", "lo":
         Path(f"/proc/sys/net/ipv6/conf/{scope}/disable_ipv6").write_text("1")
     coordinator = site.here.serve("coordinator", "coordinator serve --dir c --listen localhost:2181")
-    broker = site.here.serve("broker", "broker --id 1 --dir b --coordinators localhost:2181", {
-        "listeners": "PLAINTEXT://:9092", "advertised.listeners": "PLAINTEXT://localhost:9092"})
+    broker = site.here.serve(
+        "broker",
+        "broker --id 1 --dir b --coordinators localhost:2181",
+        {"listeners": "PLAINTEXT://:9092", "advertised.listeners": "PLAINTEXT://localhost:9092"},
+    )
     site.here.ottla("topics create orders -b localhost:9092")
     assert not any(has_logged(server, "cannot listen") for server in (coordinator, broker))
 
@@ -82,20 +115,30 @@ def a_coordinator_that_others_cannot_reach_is_reported(site: Site) -> None:
     names = {f"zk{number}": [f"192.0.2.1{number}"] for number in (1, 2, 3)}
     site.set_names(names)
     machines = {name: site.add(name, *addresses) for name, addresses in names.items()}
-    settings = {"members": ",".join(f"{name[-1]}={name}:2888;{name}:2181" for name in names), "listen": "0.0.0.0:2181",
-                "peer.key": PEER_KEY, "insecure.listeners": "CLIENT"}
+    settings = {
+        "members": ",".join(f"{name[-1]}={name}:2888;{name}:2181" for name in names),
+        "listen": "0.0.0.0:2181",
+        "peer.key": PEER_KEY,
+        "insecure.listeners": "CLIENT",
+    }
     members = {name: machines[name].serve(name, f"coordinator serve --id {name[-1]} --dir {name}", settings) for name in names}
-    broker = site.here.serve("broker", "broker --id 1 --dir b --coordinators zk1:2181,zk2:2181,zk3:2181", {
-        "listeners": "PLAINTEXT://127.0.0.1:9092,OUTSIDE://localhost:9094", "http.listen": "127.0.0.1:9180",
-        "advertised.listeners": "PLAINTEXT://127.0.0.1:9092,OUTSIDE://192.0.2.1:9094",
-        "listener.security.protocol.map": "OUTSIDE:PLAINTEXT"})
+    broker = site.here.serve(
+        "broker",
+        "broker --id 1 --dir b --coordinators zk1:2181,zk2:2181,zk3:2181",
+        {
+            "listeners": "PLAINTEXT://127.0.0.1:9092,OUTSIDE://localhost:9094",
+            "http.listen": "127.0.0.1:9180",
+            "advertised.listeners": "PLAINTEXT://127.0.0.1:9092,OUTSIDE://192.0.2.1:9094",
+            "listener.security.protocol.map": "OUTSIDE:PLAINTEXT",
+        },
+    )
     assert has_logged(broker, "cannot reach listener OUTSIDE")
     assert not has_logged(broker, "cannot reach listener PLAINTEXT")
     site.here.ottla("cluster health --wait --ensemble")
     assert not any(has_logged(member, "cannot reach") for member in members.values())
 
     def warnings() -> list[dict[str, str]]:
-        found: list[dict[str, str]] = json.loads(site.here.ottla("cluster health --json"))["warnings"]
+        found: list[dict[str, str]] = json.loads(site.here.attempt("cluster health --json").stdout)["warnings"]
         return found
 
     # As on Debian, where a machine's own name is a loopback address.
@@ -114,8 +157,18 @@ def a_coordinator_that_others_cannot_reach_is_reported(site: Site) -> None:
     assert has_logged(member, "members on other machines cannot reach this one")
 
     member.terminate()
-    machines["zk3"].serve("zk3", "coordinator serve --id 3 --dir zk3", {**settings, "peer.listen": "0.0.0.0:2888"})
+    member = machines["zk3"].serve("zk3", "coordinator serve --id 3 --dir zk3", {**settings, "peer.listen": "0.0.0.0:2888"})
     site.here.ottla("cluster health --wait --ensemble")
+
+    # The survivor of a lost majority has no leader either, and is not to blame.
+    def times_leaderless() -> int:
+        return sum("no leader is known" in line for line in members["zk1"].printed())
+
+    earlier = times_leaderless()
+    member.kill()
+    members["zk2"].kill()
+    until(lambda: times_leaderless() > earlier, "the survivor has given up its leader")
+    assert [warning["kind"] for warning in warnings() if "coordinator" in warning["kind"]] == ["coordinator_down"] * 2
 
 
 def a_secure_cluster_works_with_only_ipv6(site: Site) -> None:
@@ -131,13 +184,17 @@ def a_secure_cluster_works_with_only_ipv6(site: Site) -> None:
     for folder in folders:
         with Path(folder, "broker.properties").open("a") as file:
             file.write("http.listen=:9180\nschema.registry.listen=:8081\n")
-    coordinators = [machine.start(f"c-{machine.name}", f"coordinator serve --config {folder}/coordinator.properties")
-                    for machine, folder in zip(machines[:3], folders, strict=False)]
-    brokers = [machine.start(f"b-{machine.name}", f"broker --config {folder}/broker.properties")
-               for machine, folder in zip(machines, folders, strict=True)]
+    coordinators = [
+        machine.start(f"c-{machine.name}", f"coordinator serve --config {folder}/coordinator.properties")
+        for machine, folder in zip(machines[:3], folders, strict=False)
+    ]
+    brokers = [
+        machine.start(f"b-{machine.name}", f"broker --config {folder}/broker.properties")
+        for machine, folder in zip(machines, folders, strict=True)
+    ]
 
     def ottla(line: str, text: str = "") -> str:
-        return site.here.ottla(f"{line} --command-config cluster/client.properties", text)
+        return str(site.here.ottla(f"{line} --command-config cluster/client.properties", text))
 
     ottla("cluster health --wait --brokers 4 --ensemble")
     assert "[2001:db8::14]:9092" in ottla("cluster status")
@@ -150,12 +207,20 @@ def a_secure_cluster_works_with_only_ipv6(site: Site) -> None:
     assert get("http://[2001:db8::14]:9180/health").startswith("ok")
 
     # The clients start at the coordinators, which hand them over.
-    client = {"bootstrap.servers": "one:2181,two:2181,[2001:db8::13]:2181", "security.protocol": "SASL_SSL", "log_level": 0,
-              "ssl.ca.location": "cluster/ca.pem", "sasl.mechanism": "SCRAM-SHA-512", "sasl.username": "shop",
-              "sasl.password": "the password of a test"}
+    client = {
+        "bootstrap.servers": "one:2181,two:2181,[2001:db8::13]:2181",
+        "security.protocol": "SASL_SSL",
+        "log_level": 0,
+        "ssl.ca.location": "cluster/ca.pem",
+        "sasl.mechanism": "SCRAM-SHA-512",
+        "sasl.username": "shop",
+        "sasl.password": "the password of a test",
+    }
     producer, failures = Producer({**client, "enable.idempotence": True}), []
     for number in range(RECORDS):
-        producer.produce("orders", str(number).encode(), partition=number % 4, on_delivery=lambda error, _: failures.append(error))
+        producer.produce(
+            "orders", str(number).encode(), partition=number % 4, on_delivery=lambda error, _: failures.append(error)
+        )
         if number == RECORDS // 2:
             assert producer.flush(TIMEOUT_S) == 0
             brokers[0].kill()
@@ -182,6 +247,13 @@ def zookeeper_clients_use_ipv6(site: Site) -> None:
 
 
 if __name__ == "__main__":
-    sys.exit(run_cases(
-        every_port_serves_all_addresses_of_its_host, the_families_of_a_port_can_be_taken_apart, a_machine_without_ipv6_listens_on_ipv4,
-        a_coordinator_that_others_cannot_reach_is_reported, a_secure_cluster_works_with_only_ipv6, zookeeper_clients_use_ipv6))
+    sys.exit(
+        run_cases(
+            every_port_serves_all_addresses_of_its_host,
+            the_families_of_a_port_can_be_taken_apart,
+            a_machine_without_ipv6_listens_on_ipv4,
+            a_coordinator_that_others_cannot_reach_is_reported,
+            a_secure_cluster_works_with_only_ipv6,
+            zookeeper_clients_use_ipv6,
+        )
+    )

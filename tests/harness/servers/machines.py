@@ -16,6 +16,7 @@ import threading
 import traceback
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
+from typing import TextIO
 
 from .process import Failed, Process, until
 
@@ -34,6 +35,11 @@ def ip(line: str) -> None:
 
 def with_prefix(address: str) -> str:
     return f"{address}/64 nodad" if ":" in address else f"{address}/24"
+
+
+def new_log(name: str) -> TextIO:
+    """It stays open until the case ends, so that a server can be started again."""
+    return Path(f"{name}.log").open("w")
 
 
 class Machine:
@@ -60,7 +66,9 @@ class Machine:
         return [*self.prefix, str(self.site.program), *shlex.split(line)]
 
     def attempt(self, line: str, text: str = "") -> subprocess.CompletedProcess[str]:
-        return subprocess.run(self.command(line), input=text, capture_output=True, text=True, timeout=COMMAND_TIMEOUT_S, check=False)
+        return subprocess.run(
+            self.command(line), input=text, capture_output=True, text=True, timeout=COMMAND_TIMEOUT_S, check=False
+        )
 
     def ottla(self, line: str, text: str = "") -> str:
         """The output of a command that must succeed."""
@@ -74,7 +82,7 @@ class Machine:
         if settings:
             Path(f"{name}.properties").write_text("".join(f"{key}={value}\n" for key, value in settings.items()))
             line += f" --config {name}.properties"
-        server = Process(name, self.command(line), name, Path(f"{name}.log").open("w"), stdin=subprocess.DEVNULL)
+        server = Process(name, self.command(line), name, new_log(name), stdin=subprocess.DEVNULL)
         self.site.servers.append(server)
         server.start()
         return server
@@ -149,8 +157,8 @@ class Site:
 
 def dns_answer(query: bytes, names: Mapping[str, str]) -> bytes:
     """Looks at the first label of the name only."""
-    question = query[12:query.index(0, 12) + 5]
-    address = names.get(question[1:1 + question[0]].decode())
+    question = query[12 : query.index(0, 12) + 5]
+    address = names.get(question[1 : 1 + question[0]].decode())
     records = []
     if address and int.from_bytes(question[-4:-2]) == TYPE_A:
         records.append(struct.pack(">HHHIH4s", 0xC00C, TYPE_A, 1, 0, 4, socket.inet_aton(address)))

@@ -48,6 +48,13 @@ pub(super) fn without_metadata(address: &str) -> ClientError {
     ClientError::Connect { address: address.to_owned(), reason }
 }
 
+/// Makes the error about another cluster retriable.
+pub(super) fn as_outage(error: ClientError) -> ClientError {
+    let ClientError::OtherCluster { address, found, expected } = error else { return error };
+    let reason = format!("it belongs to cluster {found:?}, not to {expected:?}");
+    ClientError::Connect { address, reason }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -14,7 +14,7 @@ use ottla_protocol::messages::metadata::MetadataResponse;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::identity::{ClusterIdentity, without_metadata};
+use super::identity::{ClusterIdentity, as_outage, without_metadata};
 use super::refused_logins::RefusedLogins;
 use super::{BrokerNode, Cluster, ClusterMetadata, ClusterOptions};
 
@@ -105,13 +105,6 @@ impl Pinned {
         *refreshed_at = Some(Instant::now());
         metadata
     }
-}
-
-/// Makes the error about another cluster retriable: the right one may come back.
-pub(super) fn as_outage(error: ClientError) -> ClientError {
-    let ClientError::OtherCluster { address, found, expected } = error else { return error };
-    let reason = format!("it belongs to cluster {found:?}, not to {expected:?}");
-    ClientError::Connect { address, reason }
 }
 
 #[cfg(test)]

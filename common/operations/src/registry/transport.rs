@@ -206,7 +206,9 @@ impl Transport {
                 None => return Err(format!("it does not name its cluster at {ID_PATH}")),
             };
         }
-        self.exchange(server, method, path, body).await
+        let answer = self.exchange(server, method, path, body).await;
+        // Another server may be at that URL when it answers again.
+        answer.inspect_err(|_| _ = self.verified.lock().remove(&server.url))
     }
 
     async fn exchange(

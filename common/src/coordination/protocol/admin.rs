@@ -114,7 +114,8 @@ pub struct MemberInfo {
     pub client_address: String,
     /// The last log entry that the member has acknowledged. Only the leader knows it.
     pub acknowledged: Option<Zxid>,
-    /// For how long the member has not answered the leader. Only the leader knows it.
+    /// For how long the member has not answered the leader, if that is more than an election
+    /// timeout. Only the leader knows it.
     pub silent_ms: Option<u64>,
 }
 

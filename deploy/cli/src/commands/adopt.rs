@@ -301,8 +301,7 @@ async fn connect(context: &Context, nodes: &[KafkaNode]) -> anyhow::Result<Clien
     config.node_acl = (config.login.has_identity() && !is_off).then_some(access::node_acl);
     config.request_timeout = REQUEST_TIMEOUT;
     let client = Client::start(config);
-    let connected = tokio::time::timeout(REQUEST_TIMEOUT / 4, client.connected()).await;
-    if let Ok(Ok(())) = connected {
+    if client.connected_within(REQUEST_TIMEOUT / 4).await.is_ok() {
         return Ok(client);
     }
     bail!(

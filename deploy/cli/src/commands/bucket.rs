@@ -131,9 +131,9 @@ impl Access {
 
 async fn connect(config: &BrokerConfig) -> anyhow::Result<Client> {
     let client = ottla_broker::broker::tool_client(config)?;
-    match tokio::time::timeout(CONNECT_TIMEOUT, client.connected()).await {
-        Ok(Ok(())) => Ok(client),
-        _ => bail!(
+    match client.connected_within(CONNECT_TIMEOUT).await {
+        Ok(()) => Ok(client),
+        Err(_) => bail!(
             "cannot reach the coordinators at {}: {} (--coordinators names others)",
             client.addresses(),
             client.connect_errors().as_deref().unwrap_or("no answer")

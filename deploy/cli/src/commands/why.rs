@@ -60,7 +60,9 @@ pub(crate) async fn run(context: &Context, arguments: WhyArguments) -> anyhow::R
         watch: Duration::from_millis(arguments.watch),
         ..WhyOptions::default()
     };
-    let answer = why::explain(&context.admin().await?, &subject, &options).await;
+    let admin = context.admin().await?;
+    admin.cluster().await_lookups().await;
+    let answer = why::explain(&admin, &subject, &options).await;
     if context.output.json { context.output.value(&answer) } else { print(context.output, &answer) }
 }
 

@@ -249,6 +249,9 @@ impl Sender {
                 tracing::debug!(%error, broker = id.0, "cannot connect to the broker");
                 broker.link = Link::Down;
                 broker.not_before = Some(Instant::now() + broker.backoff.next(fastrand::f64()));
+                if matches!(error, ClientError::OtherCluster { .. }) {
+                    return self.fail_all(&error);
+                }
                 // Every active partition, whichever broker leads it, reports this error if its
                 // batches time out.
                 for partition in &mut self.partitions {

@@ -5,7 +5,7 @@ use crate::why::evidence::Evidence;
 use crate::why::words::command;
 
 pub(super) fn troubled(evidence: &Evidence) -> Option<Finding> {
-    let first = evidence.coordinators.first()?;
+    let first = evidence.coordinators.iter().min_by_key(|member| member.failure.is_none())?;
     let (state, next_step) = match first.failure {
         Some(_) => (
             "is down or out of reach",

@@ -8,6 +8,7 @@ use ottla_client::cluster::Cluster;
 use ottla_common::cluster_tree::ClusterId;
 use ottla_common::coordination::client::{Client, ClientConfig};
 use ottla_common::coordination::login::CoordinatorLogin;
+use ottla_common::net::await_lookups;
 use tokio::time::timeout;
 
 use super::{Context, addresses, checked_addresses, cluster_options};
@@ -140,6 +141,7 @@ impl Context {
         }
         let asked = async {
             let options = self.properties.cluster_options(cluster_options())?;
+            await_lookups(&self.bootstrap_servers).await;
             let connecting = Box::pin(Cluster::connect(&self.bootstrap_servers, options));
             id_of_brokers(&timeout(COMPARE_TIMEOUT, connecting).await.context("no answer")??)
         };
@@ -196,6 +198,7 @@ impl Context {
             client.connected().await?;
             client.get(ClusterId::PATH).await
         };
+        await_lookups(&self.coordinators).await;
         let node = timeout(COMPARE_TIMEOUT, read).await;
         let _ = timeout(COMPARE_TIMEOUT, client.close()).await;
         let node = node.context("the coordinators do not answer")??;

@@ -6,6 +6,7 @@ use clap::Args;
 use ottla_cli_records::waiting::announced;
 use ottla_client::admin::Admin;
 use ottla_client::units;
+use ottla_common::net::await_lookups;
 use ottla_common::quantities::count_of;
 use ottla_common::text::with_causes;
 use ottla_operations::health::{
@@ -104,6 +105,9 @@ async fn check(
     let is_final = |error: &anyhow::Error| {
         error.is::<Misuse>() || client_error(error).is_some_and(|error| !error.is_retriable())
     };
+    if admin.is_none() {
+        await_lookups(&context.bootstrap_servers).await;
+    }
     let admin = match admin {
         Some(admin) => admin,
         None => match timeout(ANSWER_TIMEOUT, context.admin()).await {
@@ -113,6 +117,7 @@ async fn check(
             Err(_) => return Ok(HealthReport::unreachable("no broker answers".to_owned())),
         },
     };
+    admin.cluster().await_lookups().await;
     Ok(HealthReport::read(admin, brokers).await)
 }
 

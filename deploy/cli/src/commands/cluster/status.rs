@@ -14,6 +14,7 @@ use crate::output::Output;
 const NAMED_MAX: usize = 20;
 
 pub(crate) async fn print(output: Output, admin: &Admin) -> anyhow::Result<()> {
+    admin.cluster().await_lookups().await;
     let ClusterStatus {
         cluster_id,
         metadata_age,

@@ -12,6 +12,7 @@ use ottla_common::coordination::protocol::admin::{
     AdminRequest, MemberStatus, Members, StateDigest,
 };
 use ottla_common::coordination::protocol::{CoordinationError, DigestCredential};
+use ottla_common::net::await_lookups;
 use ottla_common::types::MemberId;
 use tokio::time::Instant;
 
@@ -75,6 +76,7 @@ impl EnsembleClient {
     }
 
     async fn connect(&mut self, addresses: &[String], login: &CoordinatorLogin) {
+        await_lookups(addresses).await;
         let connecting = addresses.iter().map(|address| {
             AdminClient::connect_listed(address, &self.known, login, REQUEST_TIMEOUT)
         });
