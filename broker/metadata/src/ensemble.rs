@@ -84,7 +84,7 @@ const SURVEY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long a survey waits for slow lookups. With its other steps, this fits into the ten seconds
 /// that `ottla cluster health` allows. The next survey finds the results of even slower ones.
-const LOOKUPS_TIMEOUT: Duration = Duration::from_secs(6);
+const LOOKUPS_TIMEOUT: Duration = Duration::from_millis(5_500);
 
 /// A member that the leader has not heard for this long is missing from its ensemble. Members dial
 /// each other again every second.
@@ -150,9 +150,10 @@ pub async fn survey(addresses: &[String], login: &CoordinatorLogin) -> Option<Ve
         answer.is_from_leader() && answer.members.cluster_id == known.members.cluster_id
     });
     let leader = leaders.max_by_key(|answer| answer.status.figures.term);
-    let answering = checked.iter().flatten().flatten().count();
-    let may_elect = leader.is_some() || answering > checked.len() / 2;
     let members = known.members.members.iter().zip(&checked);
+    let voters = members.clone().filter(|((_, member), _)| !member.is_learner);
+    let answering = voters.clone().filter(|(_, answer)| matches!(answer, Some(Ok(_))));
+    let may_elect = leader.is_some() || answering.count() > voters.count() / 2;
     let troubled = members.filter_map(|((id, member), answer)| {
         let listed = leader.and_then(|leader| leader.members.members.get(id));
         let silent_ms = listed.and_then(|listed| listed.silent_ms);
@@ -165,7 +166,7 @@ pub async fn survey(addresses: &[String], login: &CoordinatorLogin) -> Option<Ve
 }
 
 /// Judges a member by its own answer, if it could be asked, and by the leader's. Unless enough
-/// members run to elect a leader, it is not this one's fault that it has none.
+/// voters run to elect a leader, it is not this one's fault that it has none.
 fn trouble(
     answer: Option<&Result<Ensemble, String>>,
     silent_ms: Option<u64>,

@@ -9,6 +9,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -19,8 +20,9 @@ use super::lookup::look_up;
 /// How long an attempt runs alone before the next address is tried too.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
-/// How long [`await_lookups`] waits for the other names after the first.
-const STRAGGLERS_WAIT: Duration = Duration::from_secs(1);
+/// The limit of [`await_lookups`], and so what a name that hangs costs. The C library gives each
+/// silent name server 5 s, and this allows for two.
+const LOOKUPS_WAIT: Duration = Duration::from_secs(12);
 
 /// A host and a port, with the addresses that the host had just now.
 #[derive(Clone, Debug)]
@@ -35,13 +37,10 @@ pub async fn resolve(address: &str) -> io::Result<ResolvedAddress> {
     Ok(ResolvedAddress { host: host.to_owned(), addresses: look_up(host, port).await? })
 }
 
-/// Waits for the lookups of several addresses, so that a timer that starts afterwards does not count
-/// them: the results of slow lookups are kept. A silent name server delays all names alike. So once
-/// one is resolved, the others get only a little longer, and one name that hangs costs little.
+/// Waits for the lookups of several addresses, so that a timer that starts afterwards does not
+/// count them: the results of slow lookups are kept.
 pub async fn await_lookups(addresses: &[String]) {
-    let mut lookups: FuturesUnordered<_> = addresses.iter().map(|each| resolve(each)).collect();
-    while let Some(Err(_)) = lookups.next().await {}
-    let _ = timeout(STRAGGLERS_WAIT, lookups.count()).await;
+    let _ = timeout(LOOKUPS_WAIT, join_all(addresses.iter().map(|each| resolve(each)))).await;
 }
 
 impl ResolvedAddress {

@@ -65,17 +65,20 @@ impl SocketOptions {
     pub async fn listen(&self, host: &str, port: u16) -> io::Result<ListeningSockets> {
         let [any_v4, any_v6] = [Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into()]
             .map(|ip: IpAddr| SocketAddr::new(ip, port));
-        let found = if host.is_empty() { vec![any_v6] } else { look_up(host, port).await? };
-        if found == [any_v6] {
-            return self.listen_at(&[any_v6, any_v4]);
-        }
-        if found != [any_v4] {
-            let sockets = self.listen_at(&found)?;
-            sockets.warn_of_loopback_name(host);
-            return Ok(sockets);
-        }
-        // The host asks only for IPv4, so another program may have the port for IPv6.
-        self.listen_at(&[any_v4, any_v6]).or_else(|error| {
+        let both = if host.is_empty() {
+            [any_v6, any_v4]
+        } else {
+            let found = look_up(host, port).await?;
+            if found == [any_v6] {
+                return self.listen_at(&[any_v6, any_v4]);
+            }
+            if found != [any_v4] {
+                return self.listen_at(&found).inspect(|bound| bound.warn_of_loopback_name(host));
+            }
+            [any_v4, any_v6]
+        };
+        // The host does not ask for IPv6, so another program may have the port there.
+        self.listen_at(&both).or_else(|error| {
             let sockets = self.listen_at(&[any_v4])?;
             warn!("port {port} serves only IPv4: cannot listen on {error}");
             Ok(sockets)

@@ -79,6 +79,20 @@ def a_cluster_starts_while_lookups_are_slow(site: Site) -> None:
     assert site.here.attempt("cluster status -b node1:9092").stderr.count("Warning") == 0
 
 
+def a_quick_name_does_not_cut_the_others_short(site: Site) -> None:
+    """A machine's own name is usually in /etc/hosts."""
+    site.here.set_addresses("192.0.2.1")
+    names = {f"node{number}": f"192.0.2.1{number}" for number in (1, 2, 3)}
+    site.serve_names_slowly(names, 5)
+    site.set_names({"node1": [names["node1"]]})
+    for name, address in names.items():
+        start_member(site.add(name, address), list(names))
+    coordinators = "node1:2181,node2:2181,node3:2181"
+    site.here.serve("broker", f"broker --id 1 --dir broker --listen 127.0.0.1:9092 --coordinators {coordinators}")
+    site.here.ottla("cluster health --wait --ensemble")
+    until(lambda: site.here.attempt(f"coordinator verify -c {coordinators}").returncode == 0, "the command reaches all members")
+
+
 def a_name_that_hangs_hides_no_other_coordinator(site: Site) -> None:
     site.here.set_addresses("192.0.2.1")
     site.serve_names_slowly({}, LOOKUP_S)
@@ -240,6 +254,7 @@ if __name__ == "__main__":
         run_cases(
             an_address_that_drops_packets_is_passed_over,
             a_cluster_starts_while_lookups_are_slow,
+            a_quick_name_does_not_cut_the_others_short,
             a_name_that_hangs_hides_no_other_coordinator,
             followers_find_a_leader_at_its_new_address,
             commands_stay_with_the_cluster_behind_a_forwarded_port,

@@ -57,6 +57,7 @@ impl EnsembleClient {
         let (members, missing, known) = (BTreeMap::new(), Vec::new(), Members::default());
         let mut ensemble =
             Self { members, missing, known, answered_at: BTreeMap::new(), login: login.clone() };
+        await_lookups(&context.coordinators).await;
         ensemble.connect(&context.coordinators, &login).await;
         let Some(first) = ensemble.members.values_mut().next() else {
             let reasons: Vec<String> =
@@ -71,12 +72,12 @@ impl EnsembleClient {
         let others = others.map(|(_, member)| member.client_address.clone());
         let tried: Vec<&String> = ensemble.missing.iter().map(|(address, _)| address).collect();
         let others: Vec<String> = others.filter(|address| !tried.contains(&address)).collect();
+        await_lookups(&others).await;
         ensemble.connect(&others, &login).await;
         Ok(ensemble)
     }
 
     async fn connect(&mut self, addresses: &[String], login: &CoordinatorLogin) {
-        await_lookups(addresses).await;
         let connecting = addresses.iter().map(|address| {
             AdminClient::connect_listed(address, &self.known, login, REQUEST_TIMEOUT)
         });
