@@ -38,8 +38,8 @@ pub struct ClientOptions {
     /// The name of the client software, sent in ApiVersions (KIP-511).
     pub software_name: String,
     pub software_version: String,
-    /// The timeout for connecting, including the negotiation of versions, in milliseconds. The lookup
-    /// of the host does not count.
+    /// The timeout for connecting, including the negotiation of versions, in milliseconds. The
+    /// lookup of the host does not count.
     pub connect_timeout_ms: u64,
     /// The timeout for a response, in milliseconds. When it expires the connection is closed, since
     /// all later responses would be delayed too. It restarts when a part of a response arrives.

@@ -1,6 +1,6 @@
-//! The one way to listen, and the one way to dial. `sockets` binds and `dial` connects; both get the
-//! addresses of a name from `lookup`. All servers accept their connections through [`Listener`],
-//! which enforces connection limits and survives errors of `accept`.
+//! The one way to listen, and the one way to dial. `sockets` binds and `dial` connects; both get
+//! the addresses of a name from `lookup`. All servers accept their connections through
+//! [`Listener`], which enforces connection limits and survives errors of `accept`.
 //!
 //! It counts connections, in total and per address, and closes those over a limit immediately, so
 //! that the peer sees a refusal instead of a hang. Some slots are reserved for the loopback

@@ -388,8 +388,8 @@ impl Cluster {
     /// Returns a connection to any broker: an open one that is not stalled, else the first that
     /// succeeds among the known brokers, then the bootstrap servers. Starts the next attempt when
     /// the previous one fails or is slow. Fails with `NoBootstrapServer` if none succeeds, unless
-    /// retrying cannot help: an invalid address, a refused login, a TLS failure on first contact, or
-    /// another cluster at the bootstrap servers.
+    /// retrying cannot help: an invalid address, a refused login, a TLS failure on first contact,
+    /// or another cluster at the bootstrap servers.
     pub async fn any_connection(&self) -> Result<Connection, ClientError> {
         if let Some(pinned) = &self.inner.pinned {
             return self.preferred_connection(pinned).await;
@@ -451,7 +451,8 @@ impl Cluster {
 
     /// Whether `error` says that a bootstrap server now belongs to another cluster.
     fn is_replaced(&self, error: &ClientError) -> bool {
-        matches!(error, ClientError::OtherCluster { address, .. } if self.inner.bootstrap.contains(address))
+        let ClientError::OtherCluster { address, .. } = error else { return false };
+        self.inner.bootstrap.contains(address)
     }
 
     /// Returns the connection to the controller, or to any broker if the controller is unknown or

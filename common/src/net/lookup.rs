@@ -93,7 +93,7 @@ impl Resolver {
         }
         let (sender, receiver) = watch::channel(None);
         let (resolver, name) = (Arc::clone(self), host.to_owned());
-        // Not in the runtime's pool: disks need its threads, and a runtime that ends waits for them.
+        // Not in the runtime's pool: disks need its threads, and a runtime's end waits for them.
         std::thread::Builder::new()
             .name("lookup".to_owned())
             .spawn(move || sender.send_replace(Some(resolver.run(name))))?;
