@@ -83,7 +83,7 @@ async fn ask_member(
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long a survey waits for slow lookups. With its other steps, this fits into the ten seconds
-/// that `ottla cluster health` allows. The next survey finds the results of even slower ones.
+/// that commands allow. The next survey finds the results of even slower ones.
 const LOOKUPS_TIMEOUT: Duration = Duration::from_millis(5_500);
 
 /// A member that the leader has not heard for this long is missing from its ensemble. Members dial

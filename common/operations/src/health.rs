@@ -318,7 +318,7 @@ pub async fn coordinator_problems(admin: &Admin) -> Vec<HealthProblem> {
         None if is_missing => HealthProblem::CoordinatorMissing { id, address },
         None => HealthProblem::CoordinatorStalled { id, address },
     };
-    match history::troubled_coordinators(admin.cluster(), ANSWER_TIMEOUT).await {
+    match history::troubled_coordinators(admin.cluster()).await {
         Some(troubled) => troubled.into_iter().map(problem).collect(),
         None => vec![HealthProblem::CoordinatorsUnknown],
     }

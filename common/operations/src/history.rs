@@ -47,10 +47,9 @@ pub(super) async fn ask_each(
 
 /// The coordinators that are in trouble; `None` if no broker says, or not to this client.
 /// Believes the broker that reaches the most members: another may be cut off itself.
-pub(super) async fn troubled_coordinators(
-    cluster: &Cluster,
-    time_limit: Duration,
-) -> Option<Vec<CoordinatorReport>> {
+pub(super) async fn troubled_coordinators(cluster: &Cluster) -> Option<Vec<CoordinatorReport>> {
+    // A broker first waits for slow lookups of the coordinators' names, and then for their answers.
+    let time_limit = Duration::from_secs(10);
     let query = HistoryQuery { coordinators: true, replicas_only: true, ..Default::default() };
     let answers = ask_all(cluster, &query, time_limit).await.into_values();
     answers.filter_map(|answer| answer.ok()?.history?.coordinators).min_by_key(Vec::len)

@@ -107,6 +107,7 @@ def a_name_that_hangs_hides_no_other_coordinator(site: Site) -> None:
     site.set_names(names)
     site.here.ottla("cluster health --wait")
     assert "coordinator 3 at node3:2181 is down" in site.here.attempt("cluster health").stderr
+    assert "Coordinator 3 is down" in site.here.attempt("why cluster").stdout
     site.here.ottla("coordinator get /cluster/id -c node3:2181,node1:2181")
 
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from confluent_kafka import Consumer, Producer
 from kazoo.client import KazooClient
-from servers import until
+from servers import Process, until
 from servers.machines import Site, has_logged, run_cases, until_logged
 
 PEER_KEY = "the peer key of a test"
@@ -28,6 +28,10 @@ def accepts(host: str, port: int) -> bool:
 def get(url: str) -> str:
     with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(url, timeout=TIMEOUT_S) as page:
         return str(page.read().decode())
+
+
+def times_leaderless(member: Process) -> int:
+    return sum("no leader is known" in line for line in member.printed())
 
 
 def every_port_serves_all_addresses_of_its_host(site: Site) -> None:
@@ -97,6 +101,36 @@ def the_families_of_a_port_can_be_taken_apart(site: Site) -> None:
     assert "in use" in second.stderr, "the name is not split between two servers"
 
 
+def an_empty_host_does_without_ipv6_if_that_is_taken(site: Site) -> None:
+    with socket.create_server(("::", 2181), family=socket.AF_INET6):
+        assert "in use" in site.here.attempt("coordinator serve --dir c --listen [::]:2181").stderr
+        coordinator = site.here.serve("coordinator", "coordinator serve --dir c --listen :2181")
+        assert has_logged(coordinator, "port 2181 serves only IPv4")
+        site.here.ottla("coordinator ls / -c 127.0.0.1:2181")
+
+
+def a_name_with_an_outside_address_is_not_local(site: Site) -> None:
+    site.here.set_addresses("192.0.2.1")
+    site.set_names({"both": ["127.0.1.1", "192.0.2.1"]})
+    assert "other machines could use the cluster" in site.here.attempt("console --listen both:9080").stderr
+
+
+def observers_do_not_count_towards_a_majority(site: Site) -> None:
+    """Two of three voters are down. Their leaderless survivor and the two observers are not to blame."""
+    roles = {1: "participant", 2: "participant", 3: "participant", 4: "observer", 5: "observer"}
+    listed = ",".join(f"{number}=127.0.0.1:288{number}:{role};127.0.0.1:218{number}" for number, role in roles.items())
+    line = "coordinator serve --id {0} --dir c{0} --listen 127.0.0.1:218{0}"
+    members = {number: site.here.serve(f"c{number}", line.format(number), {"members": listed}) for number in roles}
+    site.here.serve("broker", "broker --id 1 --dir b --listen 127.0.0.1:9092 --coordinators 127.0.0.1:2181")
+    site.here.ottla("cluster health --wait --ensemble")
+    earlier = times_leaderless(members[1])
+    members[2].kill()
+    members[3].kill()
+    until(lambda: times_leaderless(members[1]) > earlier, "the survivor has given up its leader")
+    warnings = json.loads(site.here.attempt("cluster health --json").stdout)["warnings"]
+    assert [warning["kind"] for warning in warnings if "coordinator" in warning["kind"]] == ["coordinator_down"] * 2
+
+
 def a_machine_without_ipv6_listens_on_ipv4(site: Site) -> None:
     for scope in "all", "lo":
         Path(f"/proc/sys/net/ipv6/conf/{scope}/disable_ipv6").write_text("1")
@@ -161,13 +195,10 @@ def a_coordinator_that_others_cannot_reach_is_reported(site: Site) -> None:
     site.here.ottla("cluster health --wait --ensemble")
 
     # The survivor of a lost majority has no leader either, and is not to blame.
-    def times_leaderless() -> int:
-        return sum("no leader is known" in line for line in members["zk1"].printed())
-
-    earlier = times_leaderless()
+    earlier = times_leaderless(members["zk1"])
     member.kill()
     members["zk2"].kill()
-    until(lambda: times_leaderless() > earlier, "the survivor has given up its leader")
+    until(lambda: times_leaderless(members["zk1"]) > earlier, "the survivor has given up its leader")
     assert [warning["kind"] for warning in warnings() if "coordinator" in warning["kind"]] == ["coordinator_down"] * 2
 
 
@@ -251,6 +282,9 @@ if __name__ == "__main__":
         run_cases(
             every_port_serves_all_addresses_of_its_host,
             the_families_of_a_port_can_be_taken_apart,
+            an_empty_host_does_without_ipv6_if_that_is_taken,
+            a_name_with_an_outside_address_is_not_local,
+            observers_do_not_count_towards_a_majority,
             a_machine_without_ipv6_listens_on_ipv4,
             a_coordinator_that_others_cannot_reach_is_reported,
             a_secure_cluster_works_with_only_ipv6,

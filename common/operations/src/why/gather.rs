@@ -292,7 +292,7 @@ impl Gathering<'_> {
         if !reports.any(|report| report.is_privileged) {
             return;
         }
-        match history::troubled_coordinators(self.admin.cluster(), self.time_limit).await {
+        match history::troubled_coordinators(self.admin.cluster()).await {
             Some(troubled) => self.evidence.coordinators = troubled,
             None => {
                 let text = "No broker could say whether all coordinators work.";
