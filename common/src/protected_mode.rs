@@ -20,6 +20,7 @@ use tracing::warn;
 
 use crate::log_throttle::LogThrottle;
 use crate::net::ListeningSockets;
+use crate::platform::sync_folder;
 
 pub const KEY: &str = "insecure.listeners";
 
@@ -162,7 +163,7 @@ pub fn mark(folder: &Path) -> io::Result<()> {
     // Flush the folder and the parent of each folder created here. The servers flush the parents
     // of a folder only if they create it themselves.
     let folder = std::path::absolute(folder)?;
-    folder.ancestors().take(created + 1).try_for_each(|folder| File::open(folder)?.sync_all())
+    folder.ancestors().take(created + 1).try_for_each(|folder| sync_folder(&File::open(folder)?))
 }
 
 /// Decides which peers a listener serves. The default serves all.

@@ -129,10 +129,15 @@ impl KafkaNode {
             );
             let file = File::options().create(true).truncate(false).write(true).open(&path);
             let file = file.with_context(|| format!("cannot open {}", path.display()))?;
-            let Ok(lock) = FileLock::take(file.into()) else {
-                bail!("node {} is running ({} is locked); stop it first", self.id, path.display());
-            };
-            locks.push(lock);
+            match FileLock::take(file.into()) {
+                Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {
+                    let (id, path) = (self.id, path.display());
+                    bail!("node {id} is running ({path} is locked); stop it first")
+                }
+                lock => {
+                    locks.push(lock.with_context(|| format!("cannot lock {}", path.display()))?)
+                }
+            }
         }
         Ok(DirectoryLocks { _locks: locks })
     }

@@ -750,12 +750,9 @@ impl Log {
         self.folder.failed(error)
     }
 
-    /// To be called before the folder of a closed log is renamed: from then on, another log's files
-    /// could have these names.
-    pub(super) fn forget_names(&self) {
-        for segment in self.segments.load().iter() {
-            segment.forget_names();
-        }
+    /// Calls `each` for the files that readers open by their paths.
+    pub(super) fn for_each_file(&self, each: fn(&crate::disk::files::DataFile)) {
+        self.segments.load().iter().for_each(|segment| segment.for_each_file(each));
     }
 
     /// While a copy grows in another directory, the log is not compacted.

@@ -554,14 +554,8 @@ impl Segment {
         Ok(())
     }
 
-    /// Keeps new readers from opening the files by their paths. Call it before the folder is
-    /// renamed: another log may soon have these paths.
-    pub(crate) fn forget_names(&self) {
-        self.for_each_file(DataFile::forget_name);
-    }
-
     /// Calls `each` for the files that are opened when they are read. `.txnindex` is in memory.
-    fn for_each_file(&self, each: fn(&DataFile)) {
+    pub(crate) fn for_each_file(&self, each: fn(&DataFile)) {
         let state = self.state.read();
         each(&self.file);
         each(state.offset_index.entries().file());

@@ -5,6 +5,7 @@ use std::io;
 use std::sync::Arc;
 
 use rustix::fs::{FlockOperation, fcntl_lock, flock};
+use rustix::io::Errno;
 
 /// An exclusive lock on a file, until this is dropped or the process ends. It excludes other
 /// servers in this process and in others, and Kafka, which locks with `fcntl`.
@@ -12,15 +13,33 @@ use rustix::fs::{FlockOperation, fcntl_lock, flock};
 pub struct FileLock(Arc<File>);
 
 impl FileLock {
-    /// Does not wait. The file must be open for writing.
+    /// Does not wait, and fails with `WouldBlock` if the file is locked. It must be open for
+    /// writing.
     pub fn take(file: Arc<File>) -> io::Result<Self> {
-        flock(&file, FlockOperation::NonBlockingLockExclusive)?;
-        let lock = Self(file);
-        // On macOS and the BSDs both kinds are one lock, and would conflict.
-        if cfg!(target_os = "linux") {
-            fcntl_lock(&lock.0, FlockOperation::NonBlockingLockExclusive)?;
+        let exclusive = FlockOperation::NonBlockingLockExclusive;
+        fcntl_lock(&file, exclusive).map_err(explain)?;
+        if flock(&file, exclusive).is_err() {
+            // On NFS, SMB and macOS both kinds are one lock, so ours may be in its own way. `flock`
+            // alone then excludes everybody.
+            fcntl_lock(&file, FlockOperation::NonBlockingUnlock).map_err(explain)?;
+            flock(&file, exclusive).map_err(explain)?;
+            // Succeeds only if the kinds are separate after all, and their holder has just ended.
+            let _ = fcntl_lock(&file, exclusive);
         }
-        Ok(lock)
+        Ok(Self(file))
+    }
+}
+
+fn explain(errno: Errno) -> io::Error {
+    match errno {
+        // POSIX allows this for a lock that is taken, and SMB uses it.
+        Errno::ACCESS => io::ErrorKind::WouldBlock.into(),
+        Errno::NOLCK | Errno::NOTSUP | Errno::NOSYS => {
+            let lack = "the file system has no file locks, so two servers could use this directory \
+                        at once; use another volume, or enable locking on the NFS server";
+            io::Error::new(io::ErrorKind::Unsupported, format!("{lack} ({errno})"))
+        }
+        _ => errno.into(),
     }
 }
 

@@ -4,6 +4,7 @@
 //! tests run them.
 
 mod file_lock;
+mod folder_sync;
 #[cfg(target_os = "linux")]
 mod linux;
 #[cfg(target_os = "linux")]
@@ -19,6 +20,7 @@ use std::path::Path;
 use std::time::Duration;
 
 pub use file_lock::FileLock;
+pub use folder_sync::sync_folder;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::{ioctl_fionread, retry_on_intr};
 use rustix::time::{ClockId, clock_gettime};

@@ -8,7 +8,7 @@ use std::io;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use ottla_common::platform::{FileLock, platform};
+use ottla_common::platform::{FileLock, platform, sync_folder};
 
 /// A file system. Changes to files and folders are durable only after a flush.
 pub trait FileSystem: fmt::Debug + Send + Sync {
@@ -102,7 +102,7 @@ impl FileSystem for SystemFiles {
     }
 
     fn sync_folder(&self, path: &Path) -> io::Result<()> {
-        File::open(path)?.sync_all()
+        sync_folder(&File::open(path)?)
     }
 
     fn list(&self, folder: &Path) -> io::Result<Vec<PathBuf>> {
@@ -111,7 +111,10 @@ impl FileSystem for SystemFiles {
 
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Any + Send + Sync>> {
         let file = OpenOptions::new().write(true).create(true).truncate(false).open(path)?;
-        Ok(Box::new(FileLock::take(file.into())?))
+        let lock = FileLock::take(file.into())?;
+        // Refuses a file system that cannot do this now, not when the log next needs a file.
+        self.sync_folder(&std::path::absolute(path)?.with_file_name(""))?;
+        Ok(Box::new(lock))
     }
 
     fn random(&self) -> io::Result<u32> {

@@ -21,6 +21,7 @@ package on its path.
     power_cut   disks that lose what was not synced
     isolation   a private loopback interface on which servers can be cut off, and folders in memory
     machines    hosts on a private network, each with its own addresses, and a name server
+    shares      a FUSE file system with the restrictions of NFS or SMB
     ports       free ports
 """
 

@@ -77,6 +77,10 @@ class Machine:
             raise Failed(f"ottla {line} exited with {result.returncode}:\n{result.stdout}{result.stderr}")
         return result.stdout
 
+    def run(self, line: str) -> None:
+        """Runs another program, which must succeed."""
+        subprocess.run([*self.prefix, *shlex.split(line)], stdout=subprocess.DEVNULL, timeout=COMMAND_TIMEOUT_S, check=True)
+
     def start(self, name: str, line: str, settings: Mapping[str, object] | None = None) -> Process:
         """Starts a server, with a config file if there are settings."""
         if settings:

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_common::http_client::Activity;
+use ottla_common::platform::sync_folder;
 use tokio::sync::{Semaphore, oneshot};
 
 use super::{Call, Listed, ListedPage, ObjectStore};
@@ -216,7 +217,8 @@ fn write(root: &Path, path: &Path, content: &[u8], steps: &Activity) -> io::Resu
     });
     written.inspect_err(|_| drop(fs::remove_file(&temporary)))?;
     let folders = folder.ancestors().take_while(|folder| folder.starts_with(root));
-    folders.take(if is_new { usize::MAX } else { 1 }).try_for_each(|it| File::open(it)?.sync_all())
+    let mut folders = folders.take(if is_new { usize::MAX } else { 1 });
+    folders.try_for_each(|folder| sync_folder(&File::open(folder)?))
 }
 
 #[cfg(test)]

@@ -3,12 +3,13 @@
 //! broker restarts, since we do not know what a failed `fdatasync` left on disk. The other
 //! directories stay online.
 
+use std::fs::File;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use ottla_common::platform::FileLock;
+use ottla_common::platform::{FileLock, sync_folder};
 use ottla_common::types::{TopicPartition, Uuid};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
@@ -90,11 +91,12 @@ impl LogDir {
         let lock = file_system.open(&lock_path).map_err(StorageError::io("open", &lock_path))?;
         let lock = lock.handle().map_err(StorageError::io("open", &lock_path))?;
         let lock = FileLock::take(lock).map_err(|error| match error.kind() {
-            ErrorKind::WouldBlock | ErrorKind::PermissionDenied => {
-                StorageError::Locked { path: path.to_owned() }
-            }
+            ErrorKind::WouldBlock => StorageError::Locked { path: path.to_owned() },
             _ => StorageError::io("lock", &lock_path)(error),
         })?;
+        // Refuses a file system that cannot do this now, not at the first write.
+        let synced = File::open(path).and_then(|folder| sync_folder(&folder));
+        synced.map_err(StorageError::io("use", path))?;
         let properties = MetaProperties::read(file_system, path)?.unwrap_or_default();
         let volume = Volume::of(file_system, path).map(Arc::new);
         let reserve = Arc::new(SpaceReserve::new(file_system, path));

@@ -282,12 +282,13 @@ pub(crate) struct DiscardedLog {
 }
 
 /// Discards logs of one topic in the directory of `trash`, with a fixed number of syncs. The result
-/// is in the order of `logs`, and on disk.
+/// is in the order of `logs`, and on disk. It has `None` for a log that stays in its place, because
+/// the file system does not rename a folder with an open file.
 pub(crate) fn logs(
     trash: &Trash,
     logs: &[ClosedLog],
     reason: &Reason,
-) -> Result<Vec<DiscardedLog>, StorageError> {
+) -> Result<Vec<Option<DiscardedLog>>, StorageError> {
     logs.iter().try_for_each(|log| log.check(reason))?;
     let (file_system, Some(first)) = (trash.file_system(), logs.first()) else {
         return Ok(Vec::new());
@@ -302,25 +303,25 @@ pub(crate) fn logs(
     };
     let mut discarded = Vec::with_capacity(logs.len());
     for ClosedLog { folder, kept, .. } in logs {
-        let name = kept.name.to_string();
-        let moved = entry.as_ref().map(|entry| {
-            let to = entry.join(&name);
-            let moved = file_system.move_records(folder, &to).map(|()| to);
-            without_room(moved.map_err(StorageError::io("rename", folder)))
-        });
-        let log = match moved.transpose()?.flatten() {
-            Some(path) => DiscardedLog { path, is_in_trash: true },
-            None => {
-                let path = rename_deleted(file_system, trash.dir(), folder, &name)?;
-                DiscardedLog { path, is_in_trash: false }
+        let log = match move_away(trash, entry.as_deref(), folder, &kept.name.to_string()) {
+            Err(error) if error.is_folder_in_use() => {
+                discarded.push(None);
+                continue;
             }
+            moved => moved?,
         };
         let place = log.is_in_trash.then_some(log.path.as_path());
         report(&kept.name, reason, &(kept.start_offset..kept.end_offset), kept.bytes, place);
-        discarded.push(log);
+        discarded.push(Some(log));
+    }
+    if discarded.iter().all(Option::is_none) {
+        entry.inspect(|entry| trash.remove_folder(entry));
+        return Ok(discarded);
     }
     if let Some(entry) = &entry {
-        let arrived = kept().into_iter().zip(&discarded).filter(|(_, log)| log.is_in_trash);
+        let is_in_trash =
+            |log: &Option<DiscardedLog>| log.as_ref().is_some_and(|log| log.is_in_trash);
+        let arrived = kept().into_iter().zip(&discarded).filter(|(_, log)| is_in_trash(log));
         let arrived = arrived.map(|(kept, _)| kept).collect();
         trash.end_logs(entry, arrived);
     }
@@ -328,6 +329,24 @@ pub(crate) fn logs(
         file_system.sync_folder(folder).map_err(StorageError::io("flush", folder))?;
     }
     Ok(discarded)
+}
+
+/// Moves a log's folder into an entry of the trash if that has room, or else renames it.
+fn move_away(
+    trash: &Trash,
+    entry: Option<&Path>,
+    folder: &Path,
+    name: &str,
+) -> Result<DiscardedLog, StorageError> {
+    let file_system = trash.file_system();
+    if let Some(path) = entry.map(|entry| entry.join(name)) {
+        let moved = file_system.move_records(folder, &path);
+        if without_room(moved.map_err(StorageError::io("rename", folder)))?.is_some() {
+            return Ok(DiscardedLog { path, is_in_trash: true });
+        }
+    }
+    let path = rename_deleted(file_system, trash.dir(), folder, name)?;
+    Ok(DiscardedLog { path, is_in_trash: false })
 }
 
 /// Renames the folder of a log that a crash left next to its complete copy in another directory.

@@ -5,6 +5,7 @@
 //! [`discard`](super::discard) and its trash.
 
 mod failed_reads;
+mod renames;
 
 use std::fmt;
 use std::fs::{File, OpenOptions};
@@ -15,7 +16,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use ottla_common::platform::platform;
+use ottla_common::platform::{platform, sync_folder};
 use rustix::io::Errno;
 
 use super::activity::{BegunCall, DiskActivity};
@@ -309,25 +310,6 @@ impl FileSystem {
         std::fs::create_dir_all(path)
     }
 
-    /// Renames a file or folder. Replaces an existing file. Refuses to move or replace records.
-    pub fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        refuse_records(from)?;
-        refuse_records(to)?;
-        self.move_records(from, to)
-    }
-
-    /// Gives a file a second name.
-    pub(super) fn link_records(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let _call = self.begin_call();
-        std::fs::hard_link(from, to)
-    }
-
-    pub(super) fn move_records(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let _call = self.begin_call();
-        self.before(FileOperation::Rename, from)?;
-        std::fs::rename(from, to)
-    }
-
     /// Removes a file, if it exists. Refuses to remove records. The space of a large segment
     /// returns a little later, or with [`BackgroundWork::free_all`].
     pub fn remove(&self, path: &Path) -> io::Result<()> {
@@ -379,7 +361,7 @@ impl FileSystem {
     /// Syncs a folder's list of names, so that created and renamed files survive a power cut.
     pub fn sync_folder(&self, path: &Path) -> io::Result<()> {
         let _call = self.begin_call();
-        self.folder_for(FileOperation::SyncFolder, path)?.sync_all()
+        sync_folder(&self.folder_for(FileOperation::SyncFolder, path)?)
     }
 
     fn folder_for(&self, operation: FileOperation, path: &Path) -> io::Result<File> {
@@ -405,7 +387,7 @@ impl FileSystem {
         if *self.activity.has_failed_write_back.lock() {
             return Err(io::Error::other("a segment on this volume could not be written"));
         }
-        folder.sync_all()
+        sync_folder(folder)
     }
 
     /// Whether too many files are open because they have unsynced data. Syncing them allows closing
@@ -518,7 +500,7 @@ impl OpenFolder {
     pub(crate) fn sync(&self) -> io::Result<()> {
         let _call = self.file_system.begin_call();
         self.file_system.before(FileOperation::SyncFolder, &self.path)?;
-        self.folder.sync_all()
+        sync_folder(&self.folder)
     }
 }
 

@@ -219,6 +219,16 @@ impl Slot {
         state.file = state.file.take().or(file);
     }
 
+    /// Closes the file, which is not opened again.
+    pub(crate) fn close_for_good(&self) {
+        let mut state = self.state.lock();
+        state.has_name = false;
+        let file = state.file.take();
+        // Closing takes time, so it is done without the lock.
+        drop(state);
+        drop(file);
+    }
+
     /// The file, if it is open.
     pub(crate) fn open_file(&self) -> Option<Arc<File>> {
         self.state.lock().file.clone()

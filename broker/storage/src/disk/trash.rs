@@ -405,7 +405,7 @@ impl Trash {
     }
 
     /// The next start finds an entry that could not be removed.
-    fn remove_folder(&self, folder: &Path) {
+    pub(super) fn remove_folder(&self, folder: &Path) {
         if let Err(error) = self.file_system.remove_folder(folder) {
             warn!(folder = %folder.display(), %error, "cannot remove an entry of the trash");
         }

@@ -11,8 +11,9 @@ use super::lifecycle::NewLogs;
 use super::{DeletedFolder, LogManager};
 use crate::dir::log_dirs::LogDir;
 use crate::disk::discard::{self, ClosedLog, Reason};
+use crate::disk::files::DataFile;
 use crate::disk::trash::{RestorableLog, TrashedLog};
-use crate::error::StorageError;
+use crate::error::{FolderInUse, StorageError};
 use crate::log::Log;
 
 /// Logs of one directory that are out of service, and whose folders are still in their places.
@@ -28,7 +29,7 @@ impl LogManager {
     ///
     /// # Errors
     /// If the reason does not hold for one of them; then all stay. If a disk fails. If no file can
-    /// be opened; then housekeeping finishes the work.
+    /// be opened, or a reader keeps a folder from being renamed; then housekeeping finishes the work.
     pub fn discard(&self, names: &[TopicPartition], reason: &Reason) -> Result<(), StorageError> {
         let _changing = self.changing.lock();
         let logs: Vec<Arc<Log>> = names.iter().filter_map(|name| self.any_log(name)).collect();
@@ -75,7 +76,8 @@ impl LogManager {
     fn discard_or_postpone(&self, mut discard: PostponedDiscard) -> Result<(), StorageError> {
         let logs: Vec<&Log> = discard.logs.iter().map(Arc::as_ref).collect();
         let result = self.discard_in(&discard.dir, &logs, &discard.reason);
-        if result.as_ref().is_err_and(StorageError::is_too_many_open) {
+        if result.as_ref().is_err_and(|error| error.is_too_many_open() || error.is_folder_in_use())
+        {
             discard.logs.retain(|log| self.config.file_system.exists(log.folder()));
             self.logs.write().postponed.push(discard);
         }
@@ -131,12 +133,32 @@ impl LogManager {
                 log.remove_deleted_files(i64::MAX);
             }
             // Readers must not reopen files by their old paths, which another log may get.
-            log.forget_names();
+            log.for_each_file(DataFile::forget_name);
         }
+        let in_use = self.discard_folders(dir, logs, reason)?;
+        in_use.iter().for_each(|log| log.for_each_file(DataFile::close_for_good));
+        match self.discard_folders(dir, &in_use, reason)?.first() {
+            Some(log) => Err(StorageError::io("rename", log.folder())(FolderInUse.into())),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the logs whose folders cannot be renamed while their files are open.
+    fn discard_folders<'a>(
+        &self,
+        dir: &Arc<LogDir>,
+        logs: &[&'a Log],
+        reason: &Reason,
+    ) -> Result<Vec<&'a Log>, StorageError> {
         let all: Vec<ClosedLog> = logs.iter().map(|log| closed(log)).collect();
         let discarded = discard::logs(dir.trash(), &all, reason);
         let discarded = discarded.inspect_err(|error| dir.fail_unless_shortage(error))?;
+        let mut in_use = Vec::new();
         for (log, folder) in logs.iter().zip(discarded) {
+            let Some(folder) = folder else {
+                in_use.push(*log);
+                continue;
+            };
             dir.checkpoints().forget_deleted(log.topic_partition(), &folder.path);
             if !folder.is_in_trash {
                 let has_readers = *reason != Reason::UnfinishedCopy;
@@ -150,7 +172,7 @@ impl LogManager {
                 });
             }
         }
-        Ok(())
+        Ok(in_use)
     }
 
     /// The used bytes of a directory that become free before its disk fills: spare replicas,

@@ -24,6 +24,7 @@ use crate::dir::completed_moves::{mark_complete, remove_mark, rename_folder};
 use crate::dir::log_dirs::LogDir;
 use crate::dir::open_options::OpenOptions;
 use crate::disk::discard::Reason;
+use crate::disk::files::DataFile;
 pub use crate::disk::folder_names::can_be_moved;
 use crate::disk::folder_names::{FUTURE_SUFFIX, unique_folder};
 use crate::limits::PREFERRED_DIRECTORIES_MAX;
@@ -174,7 +175,7 @@ impl LogManager {
     fn reopen(&self, future: &Log, old_is_renamed: bool, now_ms: i64) -> Result<Log, StorageError> {
         let (dir, topic_partition) = (future.dir(), future.topic_partition());
         let folder = dir.path().join(topic_partition.to_string());
-        future.forget_names();
+        future.for_each_file(DataFile::close_for_good);
         rename_folder(&self.config.file_system, dir.path(), future.folder(), &folder)?;
         if old_is_renamed {
             remove_mark(&self.config.file_system, &folder)?;

@@ -269,6 +269,48 @@ fn a_deletion_without_file_descriptors_reaches_the_trash_later() {
     }
 }
 
+/// Like an SMB share, it does not rename a folder in which this process has a file open.
+#[derive(Debug)]
+#[cfg(target_os = "linux")]
+pub(super) struct PinsOpenFolders;
+
+#[cfg(target_os = "linux")]
+impl FaultHook for PinsOpenFolders {
+    fn before(&self, operation: FileOperation, path: &Path, _: usize) -> Verdict {
+        let descriptors = || std::fs::read_dir("/proc/self/fd").unwrap().flatten();
+        let mut open = (operation == FileOperation::Rename).then(descriptors).into_iter().flatten();
+        match open.any(|fd| fd.path().read_link().is_ok_and(|file| file.parent() == Some(path))) {
+            true => Verdict::Fail(rustix::io::Errno::ACCESS.into()),
+            false => Verdict::Proceed,
+        }
+    }
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_folder_that_cannot_be_renamed_while_it_is_read_reaches_the_trash_later() {
+    let dir = folder();
+    let manager = open_on(dir.path(), FileSystem::with_hook(Arc::new(PinsOpenFolders)));
+    let logs = [0, 1].map(|partition| filled(&manager, partition, ID));
+    let names = logs.each_ref().map(|log| log.topic_partition().clone());
+    let reader = std::fs::File::open(logs[0].folder().join(SEGMENT)).unwrap();
+    let reason = Reason::TopicDeleted { topic_id: ID, purge: false };
+    assert!(manager.discard(&names, &reason).unwrap_err().is_folder_in_use());
+    manager.housekeeping(NOW_MS);
+    assert_eq!(manager.trashed(ID, false).len(), 1, "the log that nobody reads");
+    let entries = || std::fs::read_dir(logs[0].dir().trash().path()).unwrap().count();
+    let before = entries();
+    manager.housekeeping(NOW_MS);
+    assert_eq!(entries(), before, "an attempt that moves nothing leaves nothing");
+    assert!(manager.get_or_create(&names[0], Uuid([2; 16]), Arc::default(), NOW_MS).is_err());
+    logs[0].dir().check_online().unwrap();
+
+    drop(reader);
+    manager.housekeeping(NOW_MS);
+    assert!(manager.trashed(ID, false).iter().map(|log| log.is_whole).eq([true, true]));
+    assert_eq!(offsets_of(&assigned(&manager, ID)).len(), 10);
+}
+
 #[test]
 fn a_spare_replica_leaves_the_trash_before_an_older_deleted_topic() {
     let dir = folder();

@@ -69,7 +69,7 @@ fn readers_of_a_deleted_log_do_not_see_a_new_one_of_its_name() {
     let (log, segments) = long_log(&fixture);
     need_others(&fixture);
     log.withdraw().unwrap();
-    log.forget_names();
+    log.for_each_file(crate::disk::files::DataFile::forget_name);
     std::fs::remove_dir_all(log.folder()).unwrap();
     let dir = log.dir().clone();
     let next = recovery::open(&dir, fixture.topic_partition(), Arc::default(), crashed(0)).unwrap();
