@@ -164,6 +164,12 @@ impl Bucket {
         result
     }
 
+    /// See [`ObjectStore::check_paging`].
+    pub(crate) async fn check_paging(&self, prefix: &str) -> Result<(), BucketError> {
+        let full = self.full_key(prefix);
+        self.call(&self.small_requests, &self.usage.lists, || self.store.check_paging(&full)).await
+    }
+
     pub async fn put(&self, key: &str, content: Bytes) -> Result<(), BucketError> {
         self.uploads.wait(content.len() as u64).await;
         self.put_at_once(key, content).await

@@ -68,6 +68,21 @@ pub async fn check(bucket: &Bucket, own: BucketOwner) -> Result<(), BucketError>
     Ok(())
 }
 
+/// Tries a listing of several pages. Brokers do not: a store that lacks them serves a small cluster,
+/// and must not stop doing so.
+pub async fn probe_paging(bucket: &Bucket) -> Result<(), BucketError> {
+    let prefix = format!("{OWNERS}probes/");
+    let keys = [(); 2].map(|()| format!("{prefix}{:016x}", fastrand::u64(..)));
+    for key in &keys {
+        bucket.put(key, Bytes::new()).await?;
+    }
+    let checked = bucket.check_paging(&prefix).await;
+    for key in &keys {
+        bucket.delete(key).await?;
+    }
+    checked
+}
+
 /// Tries each kind of request that brokers send.
 pub async fn probe(bucket: &Bucket) -> Result<(), BucketError> {
     let prefix = format!("{OWNERS}probes/");

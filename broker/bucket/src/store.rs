@@ -40,6 +40,12 @@ pub trait ObjectStore: Send + Sync {
     /// The objects below `prefix`, which ends with a slash, in the order of their keys.
     fn list<'a>(&'a self, prefix: &'a str, token: Option<&'a str>) -> Call<'a, ListedPage>;
 
+    /// Fails if the store could not continue a listing after its first page. At least two objects
+    /// must be below `prefix`.
+    fn check_paging<'a>(&'a self, _prefix: &'a str) -> Call<'a, ()> {
+        Box::pin(async { Ok(()) })
+    }
+
     /// Succeeds if there is no such object.
     fn delete<'a>(&'a self, key: &'a str) -> Call<'a, ()>;
 }

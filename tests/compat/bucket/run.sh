@@ -8,7 +8,7 @@
 #   protected                            Object Lock and server-side encryption
 #   throttled slow-line paged            a store or a line that pushes back
 #   partial-copy lost-disk clean-stop    recovery uses every good copy
-#   web-identity large                   against mocks: temporary keys, and a million objects
+#   web-identity odd-stores large        against mocks: temporary keys, signatures and listings, and a million objects
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 . "$here/../../harness/suite.sh"

@@ -19,6 +19,7 @@ from rig import PATIENCE_S, TIERED, Load, Rig, expect
 from servers import Failed, until
 import large
 import limits
+import odd_stores
 import recovery
 import stores
 import web_identity
@@ -258,7 +259,7 @@ def full(arguments, base):
 
 PARTS = {"access": access, "full": full, "faults": faults, "restore": restore, "late": late, "kafka": with_kafka.compare,
          "ceph": stores.on_ceph, "protected": stores.on_minio, "web-identity": web_identity.check, "large": large.check,
-         "throttled": limits.throttled, "slow-line": limits.slow_line, "paged": limits.paged,
+         "odd-stores": odd_stores.check, "throttled": limits.throttled, "slow-line": limits.slow_line, "paged": limits.paged,
          "partial-copy": recovery.partial_copy, "lost-disk": recovery.lost_disk, "clean-stop": recovery.clean_stop}
 
 

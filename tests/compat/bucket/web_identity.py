@@ -41,12 +41,18 @@ def check(arguments: Namespace, base: str) -> None:
         expect(store.requests.total() == requests, "a command without keys has sent requests to the bucket")
         expect_no_secret(sts, refused.stderr)
 
-        # The broker outlives its first keys.
+        # The store's clock is ahead: it refuses keys that the broker would use for another hour.
         token_file.write_text(FIRST_TOKEN)
         sts.grants.clear()
-        sts.lifetime_s = 5
         rig.start()
         rig.create("tiered", 1, TIERED)
+        until(lambda: any(grant.is_used for grant in list(sts.grants.values())), "the broker uses its keys")
+        sts.lifetime_s = 5
+        for grant in list(sts.grants.values()):
+            grant.expires_at = 0
+            grant.is_used = False
+
+        # The broker outlives its next keys too.
         until(lambda: any(grant.is_used and grant.expires_at < time.time() for grant in list(sts.grants.values())), "keys expire")
         values = rig.write("tiered", 1, range(1000))
         rig.until_evicted("tiered")

@@ -115,7 +115,7 @@ def listing(objects: Objects, query: Mapping[str, str]) -> bytes:
     end = "<IsTruncated>false</IsTruncated>"
     if objects.sizes(prefix, after, 1):
         end = f"<IsTruncated>true</IsTruncated><NextContinuationToken>{after}</NextContinuationToken>"
-    return response(200, f"<ListBucketResult>{''.join(entries)}{end}</ListBucketResult>".encode())
+    return f"<ListBucketResult>{''.join(entries)}{end}</ListBucketResult>".encode()
 
 
 class Connection(asyncio.Protocol):
@@ -145,6 +145,7 @@ class MockS3:
     def __init__(self, refusal: Callable[[Request], str | None] = lambda _: None) -> None:
         self.objects = Objects()
         self.requests: collections.Counter[str] = collections.Counter()
+        self.change_listing: Callable[[bytes], bytes] = lambda page: page
         self._refusal = refusal
         listener = socket.create_server(("127.0.0.1", 0))
         listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -161,7 +162,7 @@ class MockS3:
         key = unquote(request.target.partition("?")[0]).removeprefix(f"/{s3.NAME}/")
         match operation:
             case "LIST":
-                return listing(self.objects, s3.query_of(request.target))
+                return response(200, self.change_listing(listing(self.objects, s3.query_of(request.target))))
             case "GET":
                 return download(self.objects.get(key), request.headers.get("range"))
             case "PUT":

@@ -4,14 +4,17 @@
 //! credentials is checked for completeness here, and only `instance` leaves the builder without.
 //! One that lacks an endpoint asks Amazon, which likewise happens only if the operator says so.
 
+mod listing;
+mod renewal;
 mod transport;
+mod xml;
 
 use std::ops::Range;
 use std::panic::AssertUnwindSafe;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
-use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key, Checksum};
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key, Checksum};
 use object_store::list::{PaginatedListOptions, PaginatedListStore as _};
 use object_store::path::Path;
 use object_store::{GetOptions, ObjectStore as _, ObjectStoreExt as _, RetryConfig};
@@ -19,13 +22,19 @@ use ottla_common::tasks;
 use ottla_common::tls::{ConnectorOptions, Store};
 use ottla_metadata::config::broker::{CredentialSource, S3Config, ServerSideEncryption};
 
-use self::transport::{Connector, Setback, element, one_line};
+use self::renewal::RenewableClient;
+use self::transport::{Connector, Setback};
+use self::xml::{element, one_line};
 use super::{Call, Listed, ListedPage, ObjectStore};
 use crate::error::BucketError;
 use crate::limits::BLOCK_BYTES;
 
+/// The error codes for temporary credentials whose time is over.
+const EXPIRED: [&str; 2] = ["ExpiredToken", "TokenRefreshRequired"];
+
 pub(super) struct S3Store {
-    client: AmazonS3,
+    client: RenewableClient,
+    sends_checksums: bool,
     /// Empty, or ends with a slash.
     prefix: String,
 }
@@ -71,14 +80,48 @@ impl S3Store {
         for (key, value) in credentials(config, &|name| std::env::var(name).ok())? {
             builder = builder.with_config(key, value);
         }
-        let client = builder.build().map_err(refused)?;
+        let is_fixed = matches!(
+            config.credentials,
+            Some(CredentialSource::Static | CredentialSource::Environment)
+        );
+        let client = RenewableClient::new(builder, !is_fixed).map_err(refused)?;
         let prefix = if prefix.is_empty() { String::new() } else { format!("{prefix}/") };
-        Ok(Self { client, prefix })
+        Ok(Self { client, sends_checksums: config.sends_checksums, prefix })
     }
 
     fn path(&self, key: &str) -> Result<Path, BucketError> {
         let path = Path::parse(format!("{}{key}", self.prefix));
         path.map_err(|error| BucketError::Refused(format!("invalid name in the bucket: {error}")))
+    }
+
+    /// Explains the error, and drops temporary credentials that the store has refused.
+    fn failed(&self, key: &str, error: &object_store::Error) -> BucketError {
+        let text = error.to_string();
+        let code = element(&text, "Code").unwrap_or_default();
+        // Some stores forget a key when it expires.
+        let is_stale =
+            EXPIRED.contains(&code) || ["InvalidAccessKeyId", "InvalidToken"].contains(&code);
+        if is_stale && self.client.renew() && EXPIRED.contains(&code) {
+            let cause = format!("the credentials have expired, and new ones are fetched ({code})");
+            return BucketError::Transient(cause);
+        }
+        explain(key, error)
+    }
+
+    async fn list_page(
+        &self,
+        prefix: &str,
+        options: PaginatedListOptions,
+    ) -> Result<ListedPage, BucketError> {
+        let full = format!("{}{prefix}", self.prefix);
+        let page = self.client.get().list_paginated(Some(&full), options).await;
+        let page = page.map_err(|error| self.failed(prefix, &error))?;
+        let objects = page.result.objects.iter().filter_map(|object| {
+            let key = object.location.as_ref().strip_prefix(&self.prefix)?.to_owned();
+            Some(Listed { key, bytes: object.size })
+        });
+        let next = page.page_token.filter(|token| !token.is_empty());
+        Ok(ListedPage { objects: objects.collect(), next })
     }
 }
 
@@ -159,6 +202,7 @@ fn explain(key: &str, error: &object_store::Error) -> BucketError {
         "NoSuchBucket" => "the bucket does not exist: create it, or correct bucket.url",
         "InvalidAccessKeyId" => "the server does not know the access key (bucket.s3.credentials)",
         "SignatureDoesNotMatch" => "the secret key is wrong (bucket.s3.credentials)",
+        _ if EXPIRED.contains(&code) => "the session token has expired (bucket.s3.credentials)",
         "AccessDenied" => {
             "access is denied: the key or role must get, put, list and delete objects, and the \
              bucket's policy may demand bucket.s3.encryption"
@@ -190,44 +234,50 @@ impl ObjectStore for S3Store {
     fn put<'a>(&'a self, key: &'a str, content: Bytes) -> Call<'a, ()> {
         caught(async move {
             let (path, is_large) = (self.path(key)?, content.len() > BLOCK_BYTES);
-            let mut put = std::pin::pin!(self.client.put(&path, content.into()));
+            let client = self.client.get();
+            let mut put = std::pin::pin!(client.put(&path, content.into()));
             // Hashing the content for the signature would hold up this thread's clients.
             let put = std::future::poll_fn(|context| match is_large {
                 true => tasks::block_in_place(|| put.as_mut().poll(context)),
                 false => put.as_mut().poll(context),
             });
-            put.await.map(drop).map_err(|error| explain(key, &error))
+            put.await.map(drop).map_err(|error| match self.failed(key, &error) {
+                // Google Cloud Storage answers so to checksums that it does not take.
+                BucketError::Unavailable(cause)
+                    if self.sends_checksums && cause.ends_with("(SignatureDoesNotMatch)") =>
+                {
+                    let advice = "if the key is right, try bucket.s3.checksum.enable=false";
+                    BucketError::Unavailable(format!("{cause}; {advice}"))
+                }
+                error => error,
+            })
         })
     }
 
     fn get<'a>(&'a self, key: &'a str, range: Option<Range<u64>>) -> Call<'a, Bytes> {
         caught(async move {
             let options = GetOptions { range: range.map(Into::into), ..GetOptions::default() };
-            let found = self.client.get_opts(&self.path(key)?, options).await;
-            let found = found.map_err(|error| explain(key, &error))?;
+            let found = self.client.get().get_opts(&self.path(key)?, options).await;
+            let found = found.map_err(|error| self.failed(key, &error))?;
             found.bytes().await.map_err(|error| explain(key, &error))
         })
     }
 
     fn list<'a>(&'a self, prefix: &'a str, token: Option<&'a str>) -> Call<'a, ListedPage> {
-        caught(async move {
-            let page_token = token.map(str::to_owned);
-            let options = PaginatedListOptions { page_token, ..PaginatedListOptions::default() };
-            let full = format!("{}{prefix}", self.prefix);
-            let page = self.client.list_paginated(Some(&full), options).await;
-            let page = page.map_err(|error| explain(prefix, &error))?;
-            let objects = page.result.objects.iter().filter_map(|object| {
-                let key = object.location.as_ref().strip_prefix(&self.prefix)?.to_owned();
-                Some(Listed { key, bytes: object.size })
-            });
-            let next = page.page_token.filter(|token| !token.is_empty());
-            Ok(ListedPage { objects: objects.collect(), next })
-        })
+        let page_token = token.map(str::to_owned);
+        let options = PaginatedListOptions { page_token, ..PaginatedListOptions::default() };
+        caught(self.list_page(prefix, options))
+    }
+
+    fn check_paging<'a>(&'a self, prefix: &'a str) -> Call<'a, ()> {
+        let options = PaginatedListOptions { max_keys: Some(1), ..PaginatedListOptions::default() };
+        caught(async move { self.list_page(prefix, options).await.map(drop) })
     }
 
     fn delete<'a>(&'a self, key: &'a str) -> Call<'a, ()> {
         caught(async move {
-            match self.client.delete(&self.path(key)?).await.map_err(|e| explain(key, &e)) {
+            let deleted = self.client.get().delete(&self.path(key)?).await;
+            match deleted.map_err(|error| self.failed(key, &error)) {
                 Err(BucketError::Missing(_)) => Ok(()),
                 deleted => deleted,
             }
@@ -317,6 +367,15 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_refused_signature_of_an_upload_names_the_checksum_if_there_is_one() {
+        for (is_enabled, is_named) in [("true", true), ("false", false)] {
+            let setting = [("bucket.s3.checksum.enable", is_enabled)];
+            let (_, error) = exchange(&setting, 403, "SignatureDoesNotMatch").await;
+            assert_eq!(error.to_string().contains("checksum.enable=false"), is_named, "{error}");
+        }
+    }
+
+    #[tokio::test]
     async fn only_an_answer_that_may_pass_is_worth_another_attempt() {
         for (status, code, passes) in [
             (503, "SlowDown", true),
@@ -324,6 +383,7 @@ mod tests {
             (520, "", true),
             (400, "RequestTimeout", true),
             (403, "AccessDenied", false),
+            (400, "ExpiredToken", false),
             (501, "NotImplemented", false),
         ] {
             let (_, error) = exchange(&[], status, code).await;

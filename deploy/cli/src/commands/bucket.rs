@@ -255,8 +255,10 @@ async fn confirm_settings(output: Output, config: &BrokerConfig, yes: bool) -> a
 
 async fn check(output: Output, config: &BrokerConfig) -> anyhow::Result<()> {
     let (store, url) = (store::open(&config.bucket)?, config.bucket.url.as_deref().unwrap_or(""));
-    let probed = owners::probe(&Bucket::new(store.clone(), "")).await;
-    probed.with_context(|| format!("cannot use the bucket {url}"))?;
+    let (bucket, unusable) =
+        (Bucket::new(store.clone(), ""), || format!("cannot use the bucket {url}"));
+    owners::probe(&bucket).await.with_context(unusable)?;
+    owners::probe_paging(&bucket).await.with_context(unusable)?;
     let clusters = owners::clusters(&store).await?;
     if output.json {
         return output.value(&json!({ "url": url, "clusters": clusters }));

@@ -12,7 +12,10 @@ use object_store::client::{
 use ottla_common::http_client::{HttpAnswer, HttpClient};
 use ottla_common::tls::ConnectorOptions;
 use parking_lot::Mutex;
+use url::Url;
 
+use super::listing::check_page;
+use super::xml::{element, one_line};
 use crate::error::BucketError;
 use crate::limits::REQUESTS_IN_FLIGHT_MAX;
 
@@ -35,16 +38,6 @@ impl Setback {
         std::iter::successors(Some(error), |error| (*error).source())
             .find_map(|error| error.downcast_ref())
     }
-}
-
-/// The text of the first XML element with this name.
-pub(super) fn element<'a>(text: &'a str, name: &str) -> Option<&'a str> {
-    Some(text.split_once(&format!("<{name}>"))?.1.split_once('<')?.0)
-}
-
-/// Shortens what a server has said.
-pub(super) fn one_line(text: &str) -> String {
-    text.split_whitespace().collect::<Vec<_>>().join(" ").chars().take(500).collect()
 }
 
 /// Describes an answer that asks for another attempt.
@@ -100,14 +93,17 @@ impl HttpService for Pool {
         let repeat = |cause| HttpError::new(HttpErrorKind::Request, Setback(cause));
         let setback = |what: String| repeat(BucketError::Transient(format!("{server} {what}")));
 
+        // The signature covers the host in this form: in small letters, without a default port.
+        let url = Url::parse(&head.uri.to_string());
+        let url = url.map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))?;
+
         let idle = self.idle.lock().pop();
         let client = idle.unwrap_or_else(|| HttpClient::new(self.tls.clone(), BODY_BYTES_MAX));
         let buffered = BUFFERED_BYTES_MAX.min(body.len() as u64);
         let is_listing = head.uri.query().is_some_and(|query| query.contains("list-type="));
         let silence = if is_listing { *self.listing_silence.lock() } else { SILENCE_MAX };
         let silence = silence + Duration::from_secs(buffered / DRAIN_BYTES_PER_SECOND);
-        let url = head.uri.to_string();
-        let sending = client.send(head.method.clone(), &url, &headers, body);
+        let sending = client.send(head.method.clone(), url.as_str(), &headers, body);
         let Some(answer) = client.activity().unless_stalled(silence, sending).await else {
             if is_listing {
                 *self.listing_silence.lock() = LISTING_SILENCE_MAX.min(silence * 2);
@@ -123,6 +119,9 @@ impl HttpService for Pool {
         }
         if let Some(cause) = pushback(server, &answer) {
             return Err(repeat(cause));
+        }
+        if is_listing && answer.status.is_success() {
+            check_page(server, &String::from_utf8_lossy(&answer.body)).map_err(repeat)?;
         }
         let mut response = HttpResponse::new(answer.body.into());
         (*response.status_mut(), *response.headers_mut()) = (answer.status, answer.headers);

@@ -1,0 +1,46 @@
+//! Fetches temporary credentials again when the store refuses them.
+//!
+//! `object_store` keeps them until they expire by this machine's clock, which may be behind or have
+//! stood still. It cannot be told to drop them, so the client is built again.
+
+use std::time::{Duration, Instant};
+
+use object_store::aws::{AmazonS3, AmazonS3Builder};
+use parking_lot::Mutex;
+
+/// A store that refuses all credentials must not cause a request to their source for each call.
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
+
+pub(super) struct RenewableClient {
+    /// `None` if the credentials are fixed.
+    builder: Option<AmazonS3Builder>,
+    current: Mutex<Current>,
+}
+
+struct Current {
+    client: AmazonS3,
+    renewed_at: Option<Instant>,
+}
+
+impl RenewableClient {
+    pub(super) fn new(builder: AmazonS3Builder, is_temporary: bool) -> object_store::Result<Self> {
+        let current = Mutex::new(Current { client: builder.clone().build()?, renewed_at: None });
+        Ok(Self { builder: is_temporary.then_some(builder), current })
+    }
+
+    pub(super) fn get(&self) -> AmazonS3 {
+        self.current.lock().client.clone()
+    }
+
+    /// Has the next call fetch new credentials. Returns false if there is no source for them.
+    pub(super) fn renew(&self) -> bool {
+        let Some(builder) = &self.builder else { return false };
+        let mut current = self.current.lock();
+        if current.renewed_at.is_none_or(|at| at.elapsed() >= RENEWAL_INTERVAL)
+            && let Ok(client) = builder.clone().build()
+        {
+            *current = Current { client, renewed_at: Some(Instant::now()) };
+        }
+        true
+    }
+}
