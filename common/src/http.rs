@@ -2,6 +2,7 @@
 //! request, refuses foreign `Host` and `Origin` headers, and passes the rest to a [`Handler`].
 
 pub mod monitoring;
+mod text_format;
 
 mod hosts;
 mod request;

@@ -1,4 +1,5 @@
 # Alerts for Prometheus. docs/operate/monitoring.md says for each what to do.
+# Aggregates keep the labels `cluster` and `namespace`, either of which tells the clusters of one Prometheus apart.
 groups:
   - name: ottla
     rules:
@@ -10,28 +11,28 @@ groups:
         annotations:
           summary: "{{ $labels.job }} {{ $labels.instance }} does not answer"
       - alert: OttlaOfflinePartitions
-        expr: max(ottla_broker_offline_partitions) > 0
+        expr: max by (cluster, namespace) (ottla_broker_offline_partitions) > 0
         for: 1m
         labels:
           severity: critical
         annotations:
           summary: "{{ $value }} partitions have no leader"
       - alert: OttlaBelowMinIsr
-        expr: sum(ottla_broker_under_min_isr_partitions) > 0
+        expr: sum by (cluster, namespace) (ottla_broker_under_min_isr_partitions) > 0
         for: 2m
         labels:
           severity: critical
         annotations:
           summary: "{{ $value }} partitions refuse acks=all: too few replicas are in sync"
       - alert: OttlaUnderReplicated
-        expr: sum(ottla_broker_under_replicated_partitions) > 0
+        expr: sum by (cluster, namespace) (ottla_broker_under_replicated_partitions) > 0
         for: 15m
         labels:
           severity: warning
         annotations:
           summary: "{{ $value }} partitions have replicas that are not in sync"
       - alert: OttlaUncleanElection
-        expr: sum(increase(ottla_broker_unclean_leader_elections_total[1h])) > 0
+        expr: sum by (cluster, namespace) (increase(ottla_broker_unclean_leader_elections_total[1h])) > 0
         labels:
           severity: critical
         annotations:
@@ -46,25 +47,25 @@ groups:
         annotations:
           summary: "Broker {{ $labels.instance }} has moved committed records to its trash, and fetches them again"
       - alert: OttlaRecordsLost
-        expr: max(ottla_broker_partitions_with_lost_records) > 0
+        expr: max by (cluster, namespace) (ottla_broker_partitions_with_lost_records) > 0
         labels:
           severity: critical
         annotations:
           summary: "{{ $value }} partitions have lost records, and nobody has acknowledged that"
       - alert: OttlaTransactionUndecided
-        expr: max(ottla_broker_undecided_transactions) > 0
+        expr: max by (cluster, namespace) (ottla_broker_undecided_transactions) > 0
         labels:
           severity: critical
         annotations:
           summary: "The outcome of a transaction may be lost: read_committed consumers wait before it"
       - alert: OttlaReplicasDiffer
-        expr: sum(ottla_broker_differing_replicas) > 0
+        expr: sum by (cluster, namespace) (ottla_broker_differing_replicas) > 0
         labels:
           severity: critical
         annotations:
           summary: "{{ $value }} replicas differ from another one, and no majority says which is right"
       - alert: OttlaCoordinatorsWithoutLeader
-        expr: max(ottla_coordinator_knows_leader) == 0
+        expr: max by (cluster, namespace) (ottla_coordinator_knows_leader) == 0
         for: 1m
         labels:
           severity: critical
@@ -127,7 +128,7 @@ groups:
           summary: "{{ $labels.dir }} on {{ $labels.instance }} has only {{ $value | humanizePercentage }} of its space or of its inodes free"
       - alert: OttlaConsumerGroupStalled
         expr: >-
-          max by (group, topic) (min_over_time(ottla_broker_consumer_group_lag[10m]) > 0
+          max by (cluster, namespace, group, topic) (min_over_time(ottla_broker_consumer_group_lag[10m]) > 0
           and changes(ottla_broker_consumer_group_offset[10m]) == 0
           and count_over_time(ottla_broker_consumer_group_lag[3m]))
         for: 10m
@@ -136,20 +137,20 @@ groups:
         annotations:
           summary: "Group {{ $labels.group }} has unread records of {{ $labels.topic }} and commits nothing"
       - alert: OttlaGroupNearRetention
-        expr: max by (group, topic) (ottla_broker_group_partitions_at_risk) > 0
+        expr: max by (cluster, namespace, group, topic) (ottla_broker_group_partitions_at_risk) > 0
         for: 5m
         labels:
           severity: warning
         annotations:
           summary: "Retention will soon delete records of {{ $labels.topic }} that group {{ $labels.group }} has not read"
       - alert: OttlaGroupLostRecords
-        expr: max by (group, topic) (ottla_broker_group_lost_offsets and ottla_broker_group_loss_age_seconds < 3600)
+        expr: max by (cluster, namespace, group, topic) (ottla_broker_group_lost_offsets and ottla_broker_group_loss_age_seconds < 3600)
         labels:
           severity: critical
         annotations:
           summary: "Group {{ $labels.group }} has lost {{ $value | humanize }} unread offsets of {{ $labels.topic }}"
       - alert: OttlaRetentionHeld
-        expr: sum by (cause) (ottla_broker_retention_held_partitions) > 0
+        expr: sum by (cluster, namespace, cause) (ottla_broker_retention_held_partitions) > 0
         for: 15m
         labels:
           severity: warning
@@ -207,14 +208,14 @@ groups:
         annotations:
           summary: "A restore would lack the last {{ $value | humanizeDuration }} of {{ $labels.instance }}"
       - alert: OttlaMirrorStopped
-        expr: sum by (link) (ottla_mirror_stopped_partitions) > 0
+        expr: sum by (cluster, namespace, link) (ottla_mirror_stopped_partitions) > 0
         for: 1m
         labels:
           severity: critical
         annotations:
           summary: "Mirror {{ $labels.link }} has stopped copying {{ $value }} partitions"
       - alert: OttlaMirrorWithoutSource
-        expr: max by (link) (ottla_mirror_source_silence_seconds) > 10
+        expr: max by (cluster, namespace, link) (ottla_mirror_source_silence_seconds) > 10
         for: 2m
         labels:
           severity: critical
@@ -222,8 +223,8 @@ groups:
           summary: "Mirror {{ $labels.link }} gets no answer from its source"
       - alert: OttlaMirrorLagging
         expr: >-
-          sum by (link) (ottla_mirror_lag_records)
-          > 60 * sum by (link) (rate(ottla_mirror_copied_records_total[5m]))
+          sum by (cluster, namespace, link) (ottla_mirror_lag_records)
+          > 60 * sum by (cluster, namespace, link) (rate(ottla_mirror_copied_records_total[5m]))
         for: 15m
         labels:
           severity: warning

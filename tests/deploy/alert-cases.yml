@@ -25,3 +25,24 @@ tests:
         exp_samples:
           - {labels: '{dir="few-inodes"}', value: 1}
           - {labels: '{dir="little-tiered"}', value: 1}
+  - name: A healthy cluster does not hide the trouble of another, and an alert says whose it is.
+    interval: 1m
+    input_series:
+      - {series: 'ottla_coordinator_knows_leader{namespace="well", instance="1", zone="a"}', values: 1x20}
+      - {series: 'ottla_coordinator_knows_leader{namespace="well", instance="2", zone="b"}', values: 0x20}
+      - {series: 'ottla_coordinator_knows_leader{namespace="ill", instance="1"}', values: 0x20}
+      - {series: 'ottla_coordinator_knows_leader{cluster="also-ill", instance="1"}', values: 0x20}
+      - {series: 'ottla_broker_offline_partitions{namespace="well"}', values: 0x20}
+      - {series: 'ottla_broker_offline_partitions{namespace="ill"}', values: 2x20}
+      - {series: 'ottla_mirror_lag_records{namespace="well", link="a"}', values: 0x20}
+      - {series: 'ottla_mirror_copied_records_total{namespace="well", link="a"}', values: 0+1000x20}
+      - {series: 'ottla_mirror_lag_records{namespace="ill", link="a"}', values: 100x20}
+      - {series: 'ottla_mirror_copied_records_total{namespace="ill", link="a"}', values: 0x20}
+    promql_expr_test:
+      - expr: count by (alertname, cluster, namespace) (ALERTS{alertstate="firing"})
+        eval_time: 19m
+        exp_samples:
+          - {labels: '{alertname="OttlaCoordinatorsWithoutLeader", namespace="ill"}', value: 1}
+          - {labels: '{alertname="OttlaCoordinatorsWithoutLeader", cluster="also-ill"}', value: 1}
+          - {labels: '{alertname="OttlaOfflinePartitions", namespace="ill"}', value: 1}
+          - {labels: '{alertname="OttlaMirrorLagging", namespace="ill"}', value: 1}

@@ -101,6 +101,16 @@ class Prometheus:
         self.process.wait()
 
 
+def check_text_format(cluster):
+    """`promtool` reads only the older format, as some scrapers do."""
+    token = cluster.security.settings("broker")["http.auth.token"]
+    for kind in "broker", "coordinator":
+        url = f"http://{cluster.network.address(kind, 1, HTTP_PORT)}/metrics"
+        request = urllib.request.Request(url, headers={"Authorization": f"Bearer {token}", "Accept": "*/*"})
+        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=30) as page:
+            subprocess.run(["promtool", "check", "metrics"], input=page.read(), check=True)
+
+
 def check_dashboards(prometheus, cause_error):
     """Returns the number of the panels' queries."""
     queries = []
@@ -448,6 +458,7 @@ def main():
             load.goes_on()
         count = check_dashboards(prometheus, lambda: cluster.ottla("topics", "create", "orders"))
         print(f"{count} queries of the dashboards have data", flush=True)
+        check_text_format(cluster)
         if "--hold" in sys.argv:
             input(f"Prometheus listens on {prometheus.address}; Enter continues\n")
         load.end()

@@ -3,7 +3,7 @@
 //!
 //! | path | answer |
 //! |---|---|
-//! | `/metrics` | all metrics in Prometheus text format |
+//! | `/metrics` | all metrics, as OpenMetrics or in Prometheus' text format |
 //! | `/health` | 200 while the process serves, else 503; lists faults and warnings |
 //! | `/ready` | 200 if it serves as part of its cluster, else 503 |
 //!
@@ -27,6 +27,7 @@ use prometheus_client::encoding::{MetricEncoder, NoLabelSet};
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
+use super::text_format;
 use super::{Credentials, Handler, Hosts, HttpRequest, HttpResponse, ServerOptions};
 use crate::config::Secret;
 use crate::mac::secrets_equal;
@@ -232,7 +233,7 @@ impl Monitor {
             _ if !is_read => (StatusCode::METHOD_NOT_ALLOWED, "GET only\n".to_owned()),
             ["metrics"] if !is_trusted => return self.refusal(request),
             ["metrics"] => match self.metrics().await {
-                Ok(text) => return HttpResponse::new(StatusCode::OK, METRICS, text),
+                Ok(page) => return metrics_response(request, page),
                 Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")),
             },
             ["health"] => {
@@ -259,7 +260,17 @@ impl Monitor {
     }
 }
 
-const METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+const TEXT_FORMAT: &str = "text/plain; version=0.0.4; charset=utf-8";
+
+fn metrics_response(request: &HttpRequest, page: String) -> HttpResponse {
+    let response = if text_format::is_wanted(request.header("accept")) {
+        HttpResponse::new(StatusCode::OK, TEXT_FORMAT, text_format::from_open_metrics(&page))
+    } else {
+        HttpResponse::new(StatusCode::OK, OPEN_METRICS, page)
+    };
+    response.with_header("vary", "accept")
+}
 
 /// Writes a histogram of durations, in seconds.
 pub fn encode_durations(
