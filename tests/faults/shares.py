@@ -1,5 +1,5 @@
 #!/usr/bin/env -S sh -c 'exec "${0%/*}/../harness/python" "$0" "$@"'
-"""Runs servers on imitations of network shares: they work, or say at the start what is missing. usage: shares.py FOLDER [CASE…]"""
+"""Runs servers on imitations of network shares: they work, or say what is missing. usage: shares.py FOLDER [CASE…]"""
 
 import fcntl
 import json
@@ -13,6 +13,7 @@ from servers.shares import Limit, mount
 
 TIMEOUT_S = 90
 SETTINGS = {"offsets.topic.num.partitions": 1, "transaction.state.log.num.partitions": 1, "log.cleaner.backoff.ms": 100}
+REASSIGN = "bin/kafka-reassign-partitions.sh --bootstrap-server 127.0.0.1:9092"
 CONSUME = "consume {} --from-beginning --exit-at-end --committed"
 
 
@@ -77,6 +78,19 @@ def fill(topic: str) -> list[str]:
     return values
 
 
+def move(site: Site, share: Path) -> Path:
+    """Moves the first partition to the other log directory. Returns the old folder."""
+    [old] = share.glob("*/orders-0")
+    new = share / ("two" if old.parent.name == "one" else "one")
+    plan = {"version": 1, "partitions": [{"topic": "orders", "partition": 0, "replicas": [1], "log_dirs": [str(new)]}]}
+    Path("plan.json").write_text(json.dumps(plan))
+    if not Path("bin").exists():
+        site.here.ottla("kafka-links bin")
+    site.here.run(f"{REASSIGN} --reassignment-json-file plan.json --execute")
+    until((new / "orders-0").exists, "the log has moved")
+    return old
+
+
 def live_through(site: Site, share: Path) -> None:
     """All that renames or removes the folder of a log, and a crash."""
     servers, ottla = start(site, share), site.here.ottla
@@ -89,14 +103,9 @@ def live_through(site: Site, share: Path) -> None:
     ottla("topics restore orders")
     assert ottla(CONSUME.format("orders")).split() == values
 
-    ottla("kafka-links bin")
     for _ in range(2):
-        [old] = share.glob("*/orders-0")
-        new = share / ("two" if old.parent.name == "one" else "one")
-        plan = {"version": 1, "partitions": [{"topic": "orders", "partition": 0, "replicas": [1], "log_dirs": [str(new)]}]}
-        Path("plan.json").write_text(json.dumps(plan))
-        site.here.run("bin/kafka-reassign-partitions.sh --bootstrap-server 127.0.0.1:9092 --reassignment-json-file plan.json --execute")
-        until(lambda old=old, new=new: (new / "orders-0").exists() and not old.exists(), "the log has moved")
+        old = move(site, share)
+        until(lambda old=old: not old.exists(), "the old log is gone")
         assert ottla(CONSUME.format("orders")).split() == values
 
     for server in reversed(servers):
@@ -128,9 +137,42 @@ def a_deletion_on_smb_waits_for_an_open_file(site: Site) -> None:
         site.here.ottla("topics delete orders")
         until(lambda: has_logged(broker, "does not rename such a directory"), "the broker says why it waits")
         site.here.ottla("produce other", "one\n")
+        assert "may have one" in site.here.attempt("topics restore orders").stderr
+        broker.kill()
+    broker.start()
     until(lambda: not list(share.glob("*/orders-*")), "the logs are in the trash")
     site.here.ottla("topics restore orders")
     assert site.here.ottla(CONSUME.format("orders")).split() == values
+
+
+def a_move_on_smb_leaves_no_old_log_behind(site: Site) -> None:
+    share = mount("share", Limit.SMB)
+    _, broker = start(site, share)
+    site.here.ottla("topics create orders")
+    values = [*fill("orders"), "later"]
+    with next(share.glob("*/orders-0/*.log")).open("rb"):
+        old = move(site, share)
+        site.here.ottla("produce orders", "later\n")
+    until(lambda: not old.exists(), "the old log is gone")
+    site.here.ottla("topics delete orders")
+    site.here.ottla("topics restore orders")
+    assert site.here.ottla(CONSUME.format("orders")).split() == values
+    move(site, share)
+    broker.terminate()
+    broker.start()
+    site.here.ottla("cluster health --wait")
+    assert site.here.ottla(CONSUME.format("orders")).split() == values
+
+
+def a_purge_on_nfs_ends_when_the_last_file_is_closed(site: Site) -> None:
+    share = mount("share", Limit.NFS)
+    _, broker = start(site, share)
+    site.here.ottla("produce orders", "one\n")
+    with next(share.glob("*/orders-0/*.log")).open("rb"):
+        site.here.ottla("topics delete orders")
+        site.here.ottla("topics delete orders --purge")
+        until(lambda: has_logged(broker, "cannot remove an entry of the trash"), "the removal fails")
+    until(lambda: not list(share.rglob("orders-0")), "the folder is removed")
 
 
 def an_unsuitable_volume_is_refused_with_its_reason(site: Site) -> None:
@@ -155,6 +197,8 @@ if __name__ == "__main__":
             a_broker_works_on_nfs,
             a_broker_works_on_smb,
             a_deletion_on_smb_waits_for_an_open_file,
+            a_move_on_smb_leaves_no_old_log_behind,
+            a_purge_on_nfs_ends_when_the_last_file_is_closed,
             an_unsuitable_volume_is_refused_with_its_reason,
         )
     )

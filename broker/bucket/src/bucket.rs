@@ -78,6 +78,8 @@ pub struct Listing<'a> {
     prefix: String,
     token: Option<String>,
     has_ended: bool,
+    /// Whether each page is to have one object.
+    is_single: bool,
 }
 
 impl Listing<'_> {
@@ -88,7 +90,10 @@ impl Listing<'_> {
         }
         let bucket = self.bucket;
         let full = bucket.full_key(&self.prefix);
-        let list = || bucket.store.list(&full, self.token.as_deref());
+        let (store, token) = (&bucket.store, self.token.as_deref());
+        let list = || {
+            if self.is_single { store.list_singly(&full, token) } else { store.list(&full, token) }
+        };
         let mut page = bucket.call(&bucket.small_requests, &bucket.usage.lists, list).await?;
         if page.next.is_some() && page.next == self.token {
             let reason = "the server repeats a page of a listing instead of continuing it";
@@ -164,10 +169,14 @@ impl Bucket {
         result
     }
 
-    /// See [`ObjectStore::check_paging`].
-    pub(crate) async fn check_paging(&self, prefix: &str) -> Result<(), BucketError> {
-        let full = self.full_key(prefix);
-        self.call(&self.small_requests, &self.usage.lists, || self.store.check_paging(&full)).await
+    /// Like [`Bucket::list`], with the smallest pages.
+    pub(crate) async fn list_singly(&self, prefix: &str) -> Result<Vec<Listed>, BucketError> {
+        let (mut listing, mut all) =
+            (Listing { is_single: true, ..self.listing(prefix) }, Vec::new());
+        while let Some(page) = listing.next_page().await? {
+            all.extend(page);
+        }
+        Ok(all)
     }
 
     pub async fn put(&self, key: &str, content: Bytes) -> Result<(), BucketError> {
@@ -214,7 +223,13 @@ impl Bucket {
     }
 
     pub fn listing(&self, prefix: &str) -> Listing<'_> {
-        Listing { bucket: self, prefix: prefix.to_owned(), token: None, has_ended: false }
+        Listing {
+            bucket: self,
+            prefix: prefix.to_owned(),
+            token: None,
+            has_ended: false,
+            is_single: false,
+        }
     }
 
     /// A whole listing, sorted by key. For a partition at most: a topic may have millions.

@@ -68,19 +68,25 @@ pub async fn check(bucket: &Bucket, own: BucketOwner) -> Result<(), BucketError>
     Ok(())
 }
 
-/// Tries a listing of several pages. Brokers do not: a store that lacks them serves a small cluster,
-/// and must not stop doing so.
+/// Tries a listing of several pages. Brokers do not: a store that lacks them serves a small
+/// cluster, and must not stop doing so.
 pub async fn probe_paging(bucket: &Bucket) -> Result<(), BucketError> {
     let prefix = format!("{OWNERS}probes/");
     let keys = [(); 2].map(|()| format!("{prefix}{:016x}", fastrand::u64(..)));
     for key in &keys {
         bucket.put(key, Bytes::new()).await?;
     }
-    let checked = bucket.check_paging(&prefix).await;
+    let listed = bucket.list_singly(&prefix).await;
     for key in &keys {
         bucket.delete(key).await?;
     }
-    checked
+    let listed = listed?;
+    if !keys.iter().all(|key| listed.iter().any(|object| object.key == *key)) {
+        let reason =
+            "the server ends a listing before its last page; it must support ListObjectsV2";
+        return Err(BucketError::Refused(reason.to_owned()));
+    }
+    Ok(())
 }
 
 /// Tries each kind of request that brokers send.

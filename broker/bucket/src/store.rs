@@ -40,10 +40,9 @@ pub trait ObjectStore: Send + Sync {
     /// The objects below `prefix`, which ends with a slash, in the order of their keys.
     fn list<'a>(&'a self, prefix: &'a str, token: Option<&'a str>) -> Call<'a, ListedPage>;
 
-    /// Fails if the store could not continue a listing after its first page. At least two objects
-    /// must be below `prefix`.
-    fn check_paging<'a>(&'a self, _prefix: &'a str) -> Call<'a, ()> {
-        Box::pin(async { Ok(()) })
+    /// Like [`ObjectStore::list`], with pages of one object if the store lets callers choose.
+    fn list_singly<'a>(&'a self, prefix: &'a str, token: Option<&'a str>) -> Call<'a, ListedPage> {
+        self.list(prefix, token)
     }
 
     /// Succeeds if there is no such object.

@@ -8,6 +8,7 @@ use std::time::Duration;
 use ottla_common::clock::wall_time_ms;
 use ottla_common::shutdown::Shutdown;
 use ottla_metadata::image::MetadataImage;
+use ottla_storage::log_manager::folder_discards::FolderDiscards;
 use tracing::{debug, warn};
 
 use crate::handlers::shared::context::Parts;
@@ -60,7 +61,10 @@ async fn confirm_deletions(parts: Arc<Parts>, shutdown: Shutdown) {
         due.extend(parts.replicas.new_deletions(&image, &seen));
         seen = image;
         for id in std::mem::take(&mut due) {
-            if let Err(error) = parts.admin.confirm_dropped(id, parts.broker_id).await {
+            // After a restart, only the tombstone would say what to do with such a folder.
+            if FolderDiscards::of(parts.replicas.logs()).is_waiting(id) {
+                due.insert(id);
+            } else if let Err(error) = parts.admin.confirm_dropped(id, parts.broker_id).await {
                 warn!(topic_id = %id, %error, "cannot confirm that a topic's logs are deleted");
                 due.insert(id);
             }

@@ -69,15 +69,16 @@ impl StorageError {
         }
     }
 
-    /// Whether the error is a shortage of space or file handles, or a folder in use. It is
-    /// temporary and damages no data, so the directory stays online and writes are retried.
+    /// Whether the error is a shortage of space or file handles. It is temporary and damages no
+    /// data, so the directory stays online and writes are retried.
     pub(crate) fn is_shortage(&self) -> bool {
         matches!(self, Self::Io { source, .. } if is_shortage(source))
     }
 
     /// See [`FolderInUse`].
     pub(crate) fn is_folder_in_use(&self) -> bool {
-        matches!(self, Self::Io { source, .. } if is_folder_in_use(source))
+        let Self::Io { source, .. } = self else { return false };
+        source.get_ref().is_some_and(|inner| inner.is::<FolderInUse>())
     }
 
     /// Whether a read has missed the page cache, and was not allowed to wait for the disk.
@@ -121,10 +122,6 @@ impl From<FolderInUse> for io::Error {
     }
 }
 
-fn is_folder_in_use(error: &io::Error) -> bool {
-    error.get_ref().is_some_and(|inner| inner.is::<FolderInUse>())
-}
-
 /// Bad sectors and the checksums of Btrfs and ZFS give EIO. Direct reads also pass on the block
 /// layer's codes for a medium error and a failed integrity check.
 pub(super) fn is_bad_block(error: &io::Error) -> bool {
@@ -132,7 +129,7 @@ pub(super) fn is_bad_block(error: &io::Error) -> bool {
 }
 
 pub(super) fn is_shortage(error: &io::Error) -> bool {
-    is_disk_full(error) || is_too_many_open(error) || is_folder_in_use(error)
+    is_disk_full(error) || is_too_many_open(error)
 }
 
 fn is_disk_full(error: &io::Error) -> bool {

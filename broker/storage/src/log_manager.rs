@@ -6,6 +6,7 @@
 mod checkpointing;
 mod discarding;
 mod duplicates;
+pub mod folder_discards;
 mod housekeeping;
 pub mod lifecycle;
 pub(crate) mod loading;
@@ -57,7 +58,7 @@ struct Logs {
     stray: Vec<PathBuf>,
     deleted: Vec<DeletedFolder>,
     /// Closed logs that could not be discarded for lack of file descriptors.
-    postponed: Vec<discarding::PostponedDiscard>,
+    postponed: Vec<folder_discards::PostponedDiscard>,
 }
 
 /// A renamed folder that waits for its removal.

@@ -1,5 +1,5 @@
 //! Prometheus' text format, for scrapers that do not read OpenMetrics. Its samples are the same. It
-//! has no type `info`, and describes a counter under the name of its samples.
+//! has no types `info` and `unknown`, and describes a counter under the name of its samples.
 
 /// Whether to answer a request with this `Accept` header in the text format. Programs that send no
 /// such header rely on OpenMetrics.
@@ -19,6 +19,7 @@ pub(super) fn from_open_metrics(page: &str) -> String {
             let (suffix, kind) = match kind {
                 "counter" => ("_total", kind),
                 "info" => ("_info", "gauge"),
+                "unknown" => ("", "untyped"),
                 _ => ("", kind),
             };
             text += &format!("# HELP {name}{suffix} {help}\n# TYPE {name}{suffix} {kind}\n");
@@ -43,6 +44,8 @@ mod tests {
             # HELP a_reads_total Reads.\n# TYPE a_reads_total counter\na_reads_total 2\n\
             # HELP a_lag Lag.\n# TYPE a_lag gauge\na_lag{group=\"# TYPE a info\"} 3\n# EOF\n";
         assert_eq!(from_open_metrics(page), expected);
+        let unknown = from_open_metrics("# HELP a A.\n# TYPE a unknown\na 1\n");
+        assert_eq!(unknown, "# HELP a A.\n# TYPE a untyped\na 1\n");
     }
 
     #[test]

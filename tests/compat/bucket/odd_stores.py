@@ -13,7 +13,8 @@ def wrong_signature(request: Request) -> str | None:
     header = request.headers["authorization"]
     names = header.partition("SignedHeaders=")[2].partition(",")[0].split(";")
     signed = {name: request.headers[name] for name in names}
-    return None if header == s3.authorization(request.method, request.target, signed, s3.KEY, s3.SECRET) else "SignatureDoesNotMatch"
+    expected = s3.authorization(request.method, request.target, signed, s3.KEY, s3.SECRET)
+    return None if header == expected else "SignatureDoesNotMatch"
 
 
 def check(arguments: Namespace, base: str) -> None:
@@ -23,6 +24,7 @@ def check(arguments: Namespace, base: str) -> None:
             rig.ottla("bucket", "check", "--override", f"bucket.s3.endpoint=http://{host}")
         changes: dict[str, Callable[[bytes], bytes]] = {
             "must support ListObjectsV2": lambda page: re.sub(rb"<NextContinuationToken>.*</NextContinuationToken>", b"", page),
+            "ends a listing before its last page": lambda page: re.sub(rb"<IsTruncated>.*(?=</ListBucketResult>)", b"", page),
             "InternalError": lambda _: s3.error_body("InternalError"),
         }
         for words, store.change_listing in changes.items():

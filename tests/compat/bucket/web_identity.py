@@ -47,6 +47,8 @@ def check(arguments: Namespace, base: str) -> None:
         rig.start()
         rig.create("tiered", 1, TIERED)
         until(lambda: any(grant.is_used for grant in list(sts.grants.values())), "the broker uses its keys")
+        sts.grants.clear()
+        until(lambda: any(grant.is_used for grant in list(sts.grants.values())), "the broker replaces keys that are forgotten")
         sts.lifetime_s = 5
         for grant in list(sts.grants.values()):
             grant.expires_at = 0

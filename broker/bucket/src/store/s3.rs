@@ -22,15 +22,22 @@ use ottla_common::tasks;
 use ottla_common::tls::{ConnectorOptions, Store};
 use ottla_metadata::config::broker::{CredentialSource, S3Config, ServerSideEncryption};
 
-use self::renewal::RenewableClient;
+use self::renewal::{CurrentClient, RenewableClient};
 use self::transport::{Connector, Setback};
 use self::xml::{element, one_line};
 use super::{Call, Listed, ListedPage, ObjectStore};
 use crate::error::BucketError;
 use crate::limits::BLOCK_BYTES;
 
-/// The error codes for temporary credentials whose time is over.
-const EXPIRED: [&str; 2] = ["ExpiredToken", "TokenRefreshRequired"];
+/// How stores refuse temporary credentials whose time is over. Only Amazon says so.
+const MAY_BE_EXPIRED: [&str; 6] = [
+    "ExpiredToken",
+    "TokenRefreshRequired",
+    "InvalidToken",
+    "InvalidTokenId",
+    "InvalidAccessKeyId",
+    "AccessDenied",
+];
 
 pub(super) struct S3Store {
     client: RenewableClient,
@@ -95,17 +102,17 @@ impl S3Store {
     }
 
     /// Explains the error, and drops temporary credentials that the store has refused.
-    fn failed(&self, key: &str, error: &object_store::Error) -> BucketError {
+    fn failed(&self, used: &CurrentClient, key: &str, error: &object_store::Error) -> BucketError {
         let text = error.to_string();
         let code = element(&text, "Code").unwrap_or_default();
-        // Some stores forget a key when it expires.
-        let is_stale =
-            EXPIRED.contains(&code) || ["InvalidAccessKeyId", "InvalidToken"].contains(&code);
-        if is_stale && self.client.renew() && EXPIRED.contains(&code) {
-            let cause = format!("the credentials have expired, and new ones are fetched ({code})");
-            return BucketError::Transient(cause);
+        // An `ErrorResponse` is from the source of the credentials, and not from the store.
+        if !MAY_BE_EXPIRED.contains(&code) || text.contains("<ErrorResponse") {
+            return explain(key, error);
         }
-        explain(key, error)
+        match (self.client.renew(used), explain(key, error)) {
+            (true, BucketError::Unavailable(cause)) => BucketError::Transient(cause),
+            (_, error) => error,
+        }
     }
 
     async fn list_page(
@@ -114,8 +121,9 @@ impl S3Store {
         options: PaginatedListOptions,
     ) -> Result<ListedPage, BucketError> {
         let full = format!("{}{prefix}", self.prefix);
-        let page = self.client.get().list_paginated(Some(&full), options).await;
-        let page = page.map_err(|error| self.failed(prefix, &error))?;
+        let used = self.client.get();
+        let page = used.client.list_paginated(Some(&full), options).await;
+        let page = page.map_err(|error| self.failed(&used, prefix, &error))?;
         let objects = page.result.objects.iter().filter_map(|object| {
             let key = object.location.as_ref().strip_prefix(&self.prefix)?.to_owned();
             Some(Listed { key, bytes: object.size })
@@ -202,7 +210,6 @@ fn explain(key: &str, error: &object_store::Error) -> BucketError {
         "NoSuchBucket" => "the bucket does not exist: create it, or correct bucket.url",
         "InvalidAccessKeyId" => "the server does not know the access key (bucket.s3.credentials)",
         "SignatureDoesNotMatch" => "the secret key is wrong (bucket.s3.credentials)",
-        _ if EXPIRED.contains(&code) => "the session token has expired (bucket.s3.credentials)",
         "AccessDenied" => {
             "access is denied: the key or role must get, put, list and delete objects, and the \
              bucket's policy may demand bucket.s3.encryption"
@@ -234,14 +241,14 @@ impl ObjectStore for S3Store {
     fn put<'a>(&'a self, key: &'a str, content: Bytes) -> Call<'a, ()> {
         caught(async move {
             let (path, is_large) = (self.path(key)?, content.len() > BLOCK_BYTES);
-            let client = self.client.get();
-            let mut put = std::pin::pin!(client.put(&path, content.into()));
+            let used = self.client.get();
+            let mut put = std::pin::pin!(used.client.put(&path, content.into()));
             // Hashing the content for the signature would hold up this thread's clients.
             let put = std::future::poll_fn(|context| match is_large {
                 true => tasks::block_in_place(|| put.as_mut().poll(context)),
                 false => put.as_mut().poll(context),
             });
-            put.await.map(drop).map_err(|error| match self.failed(key, &error) {
+            put.await.map(drop).map_err(|error| match self.failed(&used, key, &error) {
                 // Google Cloud Storage answers so to checksums that it does not take.
                 BucketError::Unavailable(cause)
                     if self.sends_checksums && cause.ends_with("(SignatureDoesNotMatch)") =>
@@ -257,8 +264,9 @@ impl ObjectStore for S3Store {
     fn get<'a>(&'a self, key: &'a str, range: Option<Range<u64>>) -> Call<'a, Bytes> {
         caught(async move {
             let options = GetOptions { range: range.map(Into::into), ..GetOptions::default() };
-            let found = self.client.get().get_opts(&self.path(key)?, options).await;
-            let found = found.map_err(|error| self.failed(key, &error))?;
+            let used = self.client.get();
+            let found = used.client.get_opts(&self.path(key)?, options).await;
+            let found = found.map_err(|error| self.failed(&used, key, &error))?;
             found.bytes().await.map_err(|error| explain(key, &error))
         })
     }
@@ -269,15 +277,17 @@ impl ObjectStore for S3Store {
         caught(self.list_page(prefix, options))
     }
 
-    fn check_paging<'a>(&'a self, prefix: &'a str) -> Call<'a, ()> {
-        let options = PaginatedListOptions { max_keys: Some(1), ..PaginatedListOptions::default() };
-        caught(async move { self.list_page(prefix, options).await.map(drop) })
+    fn list_singly<'a>(&'a self, prefix: &'a str, token: Option<&'a str>) -> Call<'a, ListedPage> {
+        let (page_token, max_keys) = (token.map(str::to_owned), Some(1));
+        let options = PaginatedListOptions { page_token, max_keys, ..Default::default() };
+        caught(self.list_page(prefix, options))
     }
 
     fn delete<'a>(&'a self, key: &'a str) -> Call<'a, ()> {
         caught(async move {
-            let deleted = self.client.get().delete(&self.path(key)?).await;
-            match deleted.map_err(|error| self.failed(key, &error)) {
+            let used = self.client.get();
+            let deleted = used.client.delete(&self.path(key)?).await;
+            match deleted.map_err(|error| self.failed(&used, key, &error)) {
                 Err(BucketError::Missing(_)) => Ok(()),
                 deleted => deleted,
             }

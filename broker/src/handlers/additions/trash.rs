@@ -19,6 +19,7 @@ use ottla_metadata::image::MetadataImage;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::delete_topics::response::DeletableTopicResult;
 use ottla_protocol::messages::delete_topics::{DeleteTopicsRequest, DeleteTopicsResponse};
+use ottla_storage::log_manager::folder_discards::FolderDiscards;
 use serde_json::json;
 use tracing::debug;
 
@@ -198,6 +199,10 @@ async fn own_holdings(
 ) -> BTreeMap<TopicId, Vec<HeldLog>> {
     let logs = parts.replicas.logs().clone();
     let of_topic = move |id: TopicId| {
+        // What it will have is not known yet.
+        if FolderDiscards::of(&logs).is_waiting(id) {
+            return None;
+        }
         let held = logs.trashed(id, pin).into_iter().map(|log| HeldLog {
             partition: log.name.partition,
             high_watermark: log.high_watermark,
@@ -205,8 +210,8 @@ async fn own_holdings(
             size_bytes: log.bytes,
             is_whole: log.is_whole,
         });
-        (id, held.collect::<Vec<_>>())
+        Some((id, held.collect::<Vec<_>>()))
     };
-    let found = tasks::spawn_blocking(move || ids.into_iter().map(of_topic).collect());
+    let found = tasks::spawn_blocking(move || ids.into_iter().filter_map(of_topic).collect());
     found.await.unwrap_or_default()
 }

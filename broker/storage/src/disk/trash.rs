@@ -55,6 +55,8 @@ pub struct Trash {
     /// For [`Self::sizes`], while `state` is locked.
     known_sizes: Mutex<Sizes>,
     state: Mutex<TrashState>,
+    /// The folders of former entries that could not be removed.
+    unremoved: Mutex<Vec<PathBuf>>,
     /// See [`Self::refetched_records`].
     refetched: AtomicU64,
 }
@@ -132,6 +134,7 @@ impl Trash {
             dir: dir.to_owned(),
             path,
             retention_ms: AtomicI64::new(DEFAULT_RETENTION_MS),
+            unremoved: Mutex::default(),
             refetched: AtomicU64::new(0),
             known_sizes: Mutex::new(state.sizes()),
             now_ms: AtomicI64::new(0),
@@ -354,6 +357,9 @@ impl Trash {
             expired.map(|(folder, _)| folder.clone()).collect()
         });
         self.remove(&expired, "it has expired");
+        let mut unremoved = std::mem::take(&mut *self.unremoved.lock());
+        unremoved.retain(|folder| self.file_system.remove_folder(folder).is_err());
+        self.unremoved.lock().append(&mut unremoved);
     }
 
     /// Removes everything of a topic.
@@ -404,10 +410,11 @@ impl Trash {
         }
     }
 
-    /// The next start finds an entry that could not be removed.
+    /// [`Trash::expire`] tries again if that fails, as on NFS while a reader has a file open.
     pub(super) fn remove_folder(&self, folder: &Path) {
         if let Err(error) = self.file_system.remove_folder(folder) {
             warn!(folder = %folder.display(), %error, "cannot remove an entry of the trash");
+            self.unremoved.lock().push(folder.to_owned());
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Takes whole logs out of service and hands them to [`discard`], and brings those of a restored
-//! topic back from the trash.
+//! Takes whole logs out of service and hands them to [`FolderDiscards`], and brings those of a
+//! restored topic back from the trash.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -7,29 +7,22 @@ use std::sync::Arc;
 
 use ottla_common::types::{TopicId, TopicPartition};
 
+use super::folder_discards::{FolderDiscards, PostponedDiscard, closed};
 use super::lifecycle::NewLogs;
 use super::{DeletedFolder, LogManager};
 use crate::dir::log_dirs::LogDir;
-use crate::disk::discard::{self, ClosedLog, Reason};
-use crate::disk::files::DataFile;
+use crate::disk::discard::Reason;
 use crate::disk::trash::{RestorableLog, TrashedLog};
-use crate::error::{FolderInUse, StorageError};
+use crate::error::StorageError;
 use crate::log::Log;
-
-/// Logs of one directory that are out of service, and whose folders are still in their places.
-pub(super) struct PostponedDiscard {
-    dir: Arc<LogDir>,
-    logs: Vec<Arc<Log>>,
-    reason: Reason,
-}
 
 impl LogManager {
     /// Takes logs of one topic out of service at once. Their files go to the trash, or are removed
     /// by a later [`LogManager::housekeeping`]. Skips names that have no log.
     ///
     /// # Errors
-    /// If the reason does not hold for one of them; then all stay. If a disk fails. If no file can
-    /// be opened, or a reader keeps a folder from being renamed; then housekeeping finishes the work.
+    /// If the reason does not hold for one of them; then all stay. If a disk fails. If the discard
+    /// has to wait; then housekeeping finishes the work.
     pub fn discard(&self, names: &[TopicPartition], reason: &Reason) -> Result<(), StorageError> {
         let _changing = self.changing.lock();
         let logs: Vec<Arc<Log>> = names.iter().filter_map(|name| self.any_log(name)).collect();
@@ -67,112 +60,10 @@ impl LogManager {
         let results = self.dirs.iter().map(|dir| {
             let own = logs.iter().filter(|log| Arc::ptr_eq(log.dir(), dir));
             let (dir, logs, reason) = (dir.clone(), own.cloned().collect(), reason.clone());
-            self.discard_or_postpone(PostponedDiscard { dir, logs, reason })
+            FolderDiscards::of(self).now_or_later(PostponedDiscard { dir, logs, reason })
         });
         // A directory that fails does not keep the logs in the others.
         results.collect::<Vec<_>>().into_iter().collect()
-    }
-
-    fn discard_or_postpone(&self, mut discard: PostponedDiscard) -> Result<(), StorageError> {
-        let logs: Vec<&Log> = discard.logs.iter().map(Arc::as_ref).collect();
-        let result = self.discard_in(&discard.dir, &logs, &discard.reason);
-        if result.as_ref().is_err_and(|error| error.is_too_many_open() || error.is_folder_in_use())
-        {
-            discard.logs.retain(|log| self.config.file_system.exists(log.folder()));
-            self.logs.write().postponed.push(discard);
-        }
-        result
-    }
-
-    /// Tries the postponed discards again. Fails if one of `topic` is left, because its folders are
-    /// in the way of new logs. The caller holds `changing`.
-    pub(super) fn finish_discards(&self, topic: Option<&str>) -> Result<(), StorageError> {
-        let is_of_topic = |log: &Arc<Log>| Some(&*log.topic_partition().topic) == topic;
-        let is_meant =
-            |it: &mut PostponedDiscard| topic.is_none() || it.logs.iter().any(is_of_topic);
-        let due: Vec<_> = self.logs.write().postponed.extract_if(.., is_meant).collect();
-        let results = due.into_iter().map(|discard| {
-            // Each attempt that fails leaves an empty folder in the trash, so look first.
-            let path = discard.dir.path().to_owned();
-            match self
-                .config
-                .file_system
-                .sync_folder(&path)
-                .map_err(StorageError::io("open", &path))
-            {
-                Err(error) if error.is_too_many_open() => {
-                    self.logs.write().postponed.push(discard);
-                    Err(error)
-                }
-                Err(error) => {
-                    Err(error).inspect_err(|error| discard.dir.fail_unless_shortage(error))
-                }
-                Ok(()) => self.discard_or_postpone(discard),
-            }
-        });
-        results.collect::<Vec<_>>().into_iter().collect()
-    }
-
-    /// Closes logs that are out of the lists, and discards their folders.
-    pub(super) fn discard_in(
-        &self,
-        dir: &Arc<LogDir>,
-        logs: &[&Log],
-        reason: &Reason,
-    ) -> Result<(), StorageError> {
-        // Waits for their flushes, so that nothing uses the old paths.
-        let withdrawn: Vec<_> = logs.iter().map(|log| log.withdraw()).collect();
-        withdrawn.into_iter().collect::<Result<(), _>>()?;
-        let is_kept = reason.trash_label().is_some() && dir.trash().is_enabled();
-        for log in logs {
-            if is_kept {
-                // A log that comes back must have all that it had, whatever happens meanwhile.
-                if log.offsets().synced < log.log_end_offset() {
-                    log.sync().flush_closed()?;
-                }
-                log.remove_deleted_files(i64::MAX);
-            }
-            // Readers must not reopen files by their old paths, which another log may get.
-            log.for_each_file(DataFile::forget_name);
-        }
-        let in_use = self.discard_folders(dir, logs, reason)?;
-        in_use.iter().for_each(|log| log.for_each_file(DataFile::close_for_good));
-        match self.discard_folders(dir, &in_use, reason)?.first() {
-            Some(log) => Err(StorageError::io("rename", log.folder())(FolderInUse.into())),
-            None => Ok(()),
-        }
-    }
-
-    /// Returns the logs whose folders cannot be renamed while their files are open.
-    fn discard_folders<'a>(
-        &self,
-        dir: &Arc<LogDir>,
-        logs: &[&'a Log],
-        reason: &Reason,
-    ) -> Result<Vec<&'a Log>, StorageError> {
-        let all: Vec<ClosedLog> = logs.iter().map(|log| closed(log)).collect();
-        let discarded = discard::logs(dir.trash(), &all, reason);
-        let discarded = discarded.inspect_err(|error| dir.fail_unless_shortage(error))?;
-        let mut in_use = Vec::new();
-        for (log, folder) in logs.iter().zip(discarded) {
-            let Some(folder) = folder else {
-                in_use.push(*log);
-                continue;
-            };
-            dir.checkpoints().forget_deleted(log.topic_partition(), &folder.path);
-            if !folder.is_in_trash {
-                let has_readers = *reason != Reason::UnfinishedCopy;
-                let delay_ms = if has_readers { log.config().file_delete_delay_ms } else { 0 };
-                let (path, bytes) = (folder.path, log.size_bytes());
-                self.logs.write().deleted.push(DeletedFolder {
-                    path,
-                    bytes,
-                    delay_ms,
-                    due_ms: None,
-                });
-            }
-        }
-        Ok(in_use)
     }
 
     /// The used bytes of a directory that become free before its disk fills: spare replicas,
@@ -252,7 +143,9 @@ impl LogManager {
     /// Moves the folders of these partitions back from the trash, if it has them. The caller holds
     /// `changing`, and opens them next.
     pub(super) fn bring_back(&self, topic: &NewLogs<'_>, now_ms: i64) -> Result<(), StorageError> {
-        self.finish_discards(Some(topic.name))?;
+        FolderDiscards::of(self).finish(|name| {
+            name.topic == *topic.name && topic.partitions.contains(&name.partition)
+        })?;
         let mut wanted = Vec::new();
         for (number, (dir, found)) in self.restorable(topic.id, true) {
             let is_needed = topic.partitions.contains(&number)
@@ -313,23 +206,5 @@ impl LogManager {
             return Ok(false);
         }
         self.discard_logs(&[log], &Reason::Empty).map(|()| true)
-    }
-}
-
-fn closed(log: &Log) -> ClosedLog {
-    let offsets = log.offsets();
-    ClosedLog {
-        folder: log.folder().to_owned(),
-        topic_id: log.topic_id(),
-        has_records: offsets.start < offsets.end && !log.damage().has_lost_all(),
-        kept: TrashedLog {
-            name: log.topic_partition().clone(),
-            start_offset: offsets.start,
-            high_watermark: offsets.high_watermark,
-            recovery_point: offsets.recovery_point,
-            end_offset: offsets.end,
-            bytes: log.size_bytes(),
-            is_whole: log.damage().missing_offsets().is_empty() && !log.damage().is_damaged(),
-        },
     }
 }

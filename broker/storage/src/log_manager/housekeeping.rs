@@ -10,6 +10,7 @@ use tracing::warn;
 
 use super::super::log::Log;
 use super::LogManager;
+use super::folder_discards::FolderDiscards;
 use crate::dir::log_dirs::LogDir;
 use crate::disk::discard;
 use crate::disk::files::FileSystem;
@@ -101,10 +102,16 @@ impl LogManager {
         for log in self.futures() {
             log.remove_deleted_files(now_ms);
         }
-        if let Some(_changing) = self.changing.try_lock()
-            && let Err(error) = self.finish_discards(None)
-        {
-            warn!(%error, "cannot discard deleted logs yet");
+        if let Some(_changing) = self.changing.try_lock() {
+            match FolderDiscards::of(self).finish(|_| true) {
+                Ok(()) => _ = self.background.clear("discards"),
+                Err(error) => {
+                    let sentence = format!("cannot discard deleted logs yet: {error}");
+                    if self.background.set("discards", sentence.clone()) {
+                        warn!("{sentence}");
+                    }
+                }
+            }
         }
         self.remove_deleted_folders(now_ms);
         self.tend_trash(now_ms, is_clock_trusted);

@@ -18,6 +18,7 @@ use super::super::log::Log;
 use super::super::log_config::LogConfig;
 use super::super::recovery;
 use super::LogManager;
+use super::folder_discards::FolderDiscards;
 use crate::dir::log_dirs::LogDir;
 use crate::disk::discard::Reason;
 use crate::disk::parallel;
@@ -79,7 +80,7 @@ impl LogManager {
         now_ms: i64,
     ) -> Result<Arc<Log>, StorageError> {
         let _changing = self.changing.lock();
-        self.finish_discards(Some(&topic_partition.topic))?;
+        FolderDiscards::of(self).finish(|name| name == topic_partition)?;
         self.open_or_create(topic_partition, topic_id, config, now_ms)
     }
 
@@ -158,7 +159,7 @@ impl LogManager {
                 set.inspect_err(|error| dir.note_unopened(error))?;
             }
             Some(_) => {
-                self.discard_in(&dir, &[&log], &Reason::Stray { owner: topic_id })?;
+                FolderDiscards::of(self).now(&dir, &log, &Reason::Stray { owner: topic_id })?;
                 self.logs.write().stray.retain(|path| path != log.folder());
                 return self.create(topic_partition, topic_id, config, now_ms);
             }
@@ -199,7 +200,7 @@ impl LogManager {
         };
         if future.withdraw().is_ok() {
             info!(log = %topic_partition, "deleting an unfinished copy of the log");
-            self.discard_in(future.dir(), &[&future], &Reason::UnfinishedCopy)?;
+            FolderDiscards::of(self).now(future.dir(), &future, &Reason::UnfinishedCopy)?;
             // Allows compaction again. Only after the rename: the next start would continue a copy
             // that it finds, and compaction could remove a tombstone that the copy lacks.
             let log = self.logs.read().online.get(topic_partition).cloned();
@@ -234,9 +235,9 @@ impl LogManager {
     /// Takes the second log of a partition out of the way; see [`super::duplicates`].
     pub(super) fn set_spare_aside(&self, log: &Log) -> Result<(), StorageError> {
         let served = self.any_log(log.topic_partition()).map(|served| served.folder().to_owned());
-        self.discard_in(
+        FolderDiscards::of(self).now(
             log.dir(),
-            &[log],
+            log,
             &Reason::Duplicate { served: served.unwrap_or_default() },
         )
     }

@@ -18,6 +18,7 @@ use super::super::log::Log;
 use super::super::recovery;
 use super::LogManager;
 use super::checkpointing::note;
+use super::folder_discards::{FolderDiscards, PostponedDiscard};
 use super::lifecycle::close_and_keep;
 pub use super::log_copy::CopyError;
 use crate::dir::completed_moves::{mark_complete, remove_mark, rename_folder};
@@ -82,6 +83,8 @@ impl LogManager {
             return Err(missing());
         }
         to.check_online()?;
+        // The old log of an earlier move may still have the name there.
+        FolderDiscards::of(self).finish(|name| name == topic_partition)?;
         let future =
             self.create_future(&log, to, now_ms).inspect_err(|e| to.fail_unless_shortage(e))?;
         info!(log = %topic_partition, to = %to.path().display(), "moving to another directory");
@@ -152,7 +155,8 @@ impl LogManager {
             return Err(error);
         }
         let reason = Reason::Moved { copy_end_offset: future.log_end_offset() };
-        let is_renamed = match self.discard_in(old.dir(), &[&old], &reason) {
+        let discard = PostponedDiscard { dir: old.dir().clone(), logs: vec![old.clone()], reason };
+        let is_renamed = match FolderDiscards::of(self).now_or_later(discard) {
             Ok(()) => true,
             Err(error) => {
                 warn!(log = %topic_partition, %error, "cannot rename the directory of the old log");

@@ -17,7 +17,8 @@ pub(super) fn check_page(server: &str, body: &str) -> Result<(), BucketError> {
         Some(is_truncated) => is_truncated.eq_ignore_ascii_case("false"),
         // Some stores leave that element out when it is false.
         None if body.contains("</ListBucketResult>") => {
-            body.matches("<Contents>").count() < PAGE_KEYS
+            let keys_max = text("MaxKeys").and_then(|most| most.parse().ok()).unwrap_or(PAGE_KEYS);
+            text("NextMarker").is_none() && body.matches("<Contents>").count() < keys_max
         }
         // S3 may send an error after the status 200.
         None => {
@@ -50,7 +51,9 @@ mod tests {
         check(&format!("{more}<{token}>a</{token}>")).unwrap();
         check("<Contents></Contents>").unwrap();
         let full = "<Contents></Contents>".repeat(PAGE_KEYS);
-        for cut in [more, &format!("{more}<{token}></{token}>"), &full] {
+        let (small, marked) =
+            ("<MaxKeys>1</MaxKeys><Contents></Contents>", "<NextMarker>a</NextMarker>");
+        for cut in [more, &format!("{more}<{token}></{token}>"), &full, small, marked] {
             assert!(check(cut).unwrap_err().to_string().contains("ListObjectsV2"));
         }
     }

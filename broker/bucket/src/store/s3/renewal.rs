@@ -14,33 +14,37 @@ const RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
 pub(super) struct RenewableClient {
     /// `None` if the credentials are fixed.
     builder: Option<AmazonS3Builder>,
-    current: Mutex<Current>,
+    current: Mutex<CurrentClient>,
 }
 
-struct Current {
-    client: AmazonS3,
+#[derive(Clone)]
+pub(super) struct CurrentClient {
+    pub client: AmazonS3,
     renewed_at: Option<Instant>,
 }
 
 impl RenewableClient {
     pub(super) fn new(builder: AmazonS3Builder, is_temporary: bool) -> object_store::Result<Self> {
-        let current = Mutex::new(Current { client: builder.clone().build()?, renewed_at: None });
+        let current =
+            Mutex::new(CurrentClient { client: builder.clone().build()?, renewed_at: None });
         Ok(Self { builder: is_temporary.then_some(builder), current })
     }
 
-    pub(super) fn get(&self) -> AmazonS3 {
-        self.current.lock().client.clone()
+    pub(super) fn get(&self) -> CurrentClient {
+        self.current.lock().clone()
     }
 
-    /// Has the next call fetch new credentials. Returns false if there is no source for them.
-    pub(super) fn renew(&self) -> bool {
+    /// Has the next call fetch new credentials. Returns whether another attempt may have newer ones
+    /// than the call that has just failed, which may have begun before a renewal.
+    pub(super) fn renew(&self, refused: &CurrentClient) -> bool {
         let Some(builder) = &self.builder else { return false };
         let mut current = self.current.lock();
-        if current.renewed_at.is_none_or(|at| at.elapsed() >= RENEWAL_INTERVAL)
+        if current.renewed_at == refused.renewed_at
+            && current.renewed_at.is_none_or(|at| at.elapsed() >= RENEWAL_INTERVAL)
             && let Ok(client) = builder.clone().build()
         {
-            *current = Current { client, renewed_at: Some(Instant::now()) };
+            *current = CurrentClient { client, renewed_at: Some(Instant::now()) };
         }
-        true
+        current.renewed_at != refused.renewed_at
     }
 }
