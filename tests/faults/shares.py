@@ -5,6 +5,7 @@ import fcntl
 import json
 import sys
 from pathlib import Path
+from typing import BinaryIO
 
 from confluent_kafka import Producer
 from servers import Process, until
@@ -78,17 +79,27 @@ def fill(topic: str) -> list[str]:
     return values
 
 
-def move(site: Site, share: Path) -> Path:
-    """Moves the first partition to the other log directory. Returns the old folder."""
+def begin_move(site: Site, share: Path, throttle: str = "") -> tuple[Path, Path]:
+    """Moves the first partition to the other log directory. Returns the old folder and the new one."""
     [old] = share.glob("*/orders-0")
     new = share / ("two" if old.parent.name == "one" else "one")
     plan = {"version": 1, "partitions": [{"topic": "orders", "partition": 0, "replicas": [1], "log_dirs": [str(new)]}]}
     Path("plan.json").write_text(json.dumps(plan))
     if not Path("bin").exists():
         site.here.ottla("kafka-links bin")
-    site.here.run(f"{REASSIGN} --reassignment-json-file plan.json --execute")
-    until((new / "orders-0").exists, "the log has moved")
+    site.here.run(f"{REASSIGN} --reassignment-json-file plan.json --execute {throttle}")
+    return old, new / "orders-0"
+
+
+def move(site: Site, share: Path) -> Path:
+    old, new = begin_move(site, share)
+    until(new.exists, "the log has moved")
     return old
+
+
+def segment_of(folder: Path) -> BinaryIO:
+    """While it is open, the folder cannot be renamed."""
+    return min(folder.glob("*.log")).open("rb")
 
 
 def live_through(site: Site, share: Path) -> None:
@@ -164,6 +175,61 @@ def a_move_on_smb_leaves_no_old_log_behind(site: Site) -> None:
     assert site.here.ottla(CONSUME.format("orders")).split() == values
 
 
+def move_while_read(site: Site, share: Path, record: str) -> BinaryIO:
+    """Returns the open file that keeps the old log in its place. The new log gets a further record."""
+    reader = segment_of(next(share.glob("*/orders-0")))
+    move(site, share)
+    site.here.ottla("produce orders", f"{record}\n")
+    return reader
+
+
+def a_deletion_waits_behind_a_move(site: Site) -> None:
+    share = mount("share", Limit.SMB)
+    _, broker = start(site, share)
+    site.here.ottla("produce orders", "before\n")
+    with move_while_read(site, share, "after"):
+        site.here.ottla("topics delete orders")
+        broker.kill()
+    broker.start()
+    until(lambda: not list(share.glob("*/orders-*")), "the logs are gone")
+    until(lambda: site.here.attempt("topics restore orders").returncode == 0, "the topic is restored")
+    assert site.here.ottla(CONSUME.format("orders")).split() == ["before", "after"]
+
+
+def the_newest_log_survives_moves_that_wait(site: Site) -> None:
+    """Whichever directory is read first at the start."""
+    share = mount("share", Limit.SMB)
+    _, broker = start(site, share)
+    values = ["first"]
+    site.here.ottla("produce orders", "first\n")
+    for moves in 2, 3:
+        for moves_left in reversed(range(moves)):
+            until(lambda: len(list(share.glob("*/orders-0"))) == 1, "the old log is gone")
+            values.append(f"value-{len(values)}")
+            with move_while_read(site, share, values[-1]):
+                if moves_left == 0:
+                    broker.kill()
+        broker.start()
+        site.here.ottla("cluster health --wait")
+        assert site.here.ottla(CONSUME.format("orders")).split() == values
+
+
+def a_copy_that_cannot_take_its_name_still_counts(site: Site) -> None:
+    share = mount("share", Limit.SMB)
+    _, broker = start(site, share)
+    site.here.ottla("topics create orders")
+    values = fill("orders")
+    old, _ = begin_move(site, share, "--replica-alter-log-dirs-throttle 300000")
+    until(lambda: list(share.glob("*/orders-0.*-future/*.log")), "the copy is begun")
+    with segment_of(old), segment_of(next(share.glob("*/orders-0.*-future"))):
+        until(lambda: has_logged(broker, "offline"), "the copy's directory goes offline")
+    until(lambda: not old.exists(), "the old log is gone")
+    broker.kill()
+    broker.start()
+    site.here.ottla("cluster health --wait")
+    assert site.here.ottla(CONSUME.format("orders")).split() == values
+
+
 def a_purge_on_nfs_ends_when_the_last_file_is_closed(site: Site) -> None:
     share = mount("share", Limit.NFS)
     _, broker = start(site, share)
@@ -198,6 +264,9 @@ if __name__ == "__main__":
             a_broker_works_on_smb,
             a_deletion_on_smb_waits_for_an_open_file,
             a_move_on_smb_leaves_no_old_log_behind,
+            a_deletion_waits_behind_a_move,
+            the_newest_log_survives_moves_that_wait,
+            a_copy_that_cannot_take_its_name_still_counts,
             a_purge_on_nfs_ends_when_the_last_file_is_closed,
             an_unsuitable_volume_is_refused_with_its_reason,
         )

@@ -110,7 +110,10 @@ impl Holdings {
             none if none.is_empty() => {
                 "It has expired, its disk space was needed, or its broker was removed.".to_owned()
             }
-            silent => format!("These brokers did not answer, and may have one: {silent}."),
+            silent => format!(
+                "These brokers did not answer, or are still deleting the topic, and may have one: \
+                 {silent}."
+            ),
         };
         let text = format!(
             "No running broker has a complete copy of partition {} in its trash. {cause} To \

@@ -23,6 +23,9 @@ pub(crate) fn start(parts: &Arc<Parts>, background: &Shutdown) {
     });
 }
 
+/// How often a deletion that waits for its folders is looked at.
+const DISCARD_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
 /// As controller, purges the topics that were deleted more than `log.trash.retention.ms` ago, and
 /// confirms deletions for brokers that were unregistered.
 async fn expire_trash(parts: &Parts) {
@@ -60,15 +63,20 @@ async fn confirm_deletions(parts: Arc<Parts>, shutdown: Shutdown) {
         let image = parts.image.load();
         due.extend(parts.replicas.new_deletions(&image, &seen));
         seen = image;
+        let mut is_waiting = false;
         for id in std::mem::take(&mut due) {
             // After a restart, only the tombstone would say what to do with such a folder.
             if FolderDiscards::of(parts.replicas.logs()).is_waiting(id) {
+                is_waiting = true;
                 due.insert(id);
             } else if let Err(error) = parts.admin.confirm_dropped(id, parts.broker_id).await {
                 warn!(topic_id = %id, %error, "cannot confirm that a topic's logs are deleted");
                 due.insert(id);
             }
         }
-        let Some(Ok(())) = shutdown.run_until_stopped(changed.changed()).await else { return };
+        let pause = if is_waiting { DISCARD_CHECK_INTERVAL } else { Duration::MAX };
+        let woken =
+            shutdown.run_until_stopped(tokio::time::timeout(pause, changed.changed())).await;
+        let Some(Ok(Ok(())) | Err(_)) = woken else { return };
     }
 }

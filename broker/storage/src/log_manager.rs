@@ -57,7 +57,7 @@ struct Logs {
     /// Folders of logs that no topic owns. They are kept and not served.
     stray: Vec<PathBuf>,
     deleted: Vec<DeletedFolder>,
-    /// Closed logs that could not be discarded for lack of file descriptors.
+    /// Closed logs that could not be discarded yet.
     postponed: Vec<folder_discards::PostponedDiscard>,
 }
 

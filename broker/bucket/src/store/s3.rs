@@ -11,6 +11,7 @@ mod xml;
 
 use std::ops::Range;
 use std::panic::AssertUnwindSafe;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
@@ -38,6 +39,12 @@ const MAY_BE_EXPIRED: [&str; 6] = [
     "InvalidAccessKeyId",
     "AccessDenied",
 ];
+
+/// A store that refuses all credentials must not cause a request to their source for each call.
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Ceph answers expired credentials with `AccessDenied`, but that usually means a missing right.
+const DENIED_INTERVAL: Duration = Duration::from_secs(300);
 
 pub(super) struct S3Store {
     client: RenewableClient,
@@ -109,7 +116,8 @@ impl S3Store {
         if !MAY_BE_EXPIRED.contains(&code) || text.contains("<ErrorResponse") {
             return explain(key, error);
         }
-        match (self.client.renew(used), explain(key, error)) {
+        let interval = if code == "AccessDenied" { DENIED_INTERVAL } else { RENEWAL_INTERVAL };
+        match (self.client.renew(used, interval), explain(key, error)) {
             (true, BucketError::Unavailable(cause)) => BucketError::Transient(cause),
             (_, error) => error,
         }

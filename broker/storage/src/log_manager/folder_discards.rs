@@ -4,12 +4,12 @@
 //! while a reader has a file in it open. Housekeeping tries again, and so does whatever needs the
 //! folder's name.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use ottla_common::types::{TopicId, TopicPartition};
 
 use super::{DeletedFolder, LogManager};
-use crate::dir::completed_moves::remove_mark;
 use crate::dir::log_dirs::LogDir;
 use crate::disk::discard::{self, ClosedLog, Reason};
 use crate::disk::files::DataFile;
@@ -96,13 +96,19 @@ impl<'a> FolderDiscards<'a> {
             }
             synced => synced.inspect_err(|error| discard.dir.fail_unless_shortage(error))?,
         }
-        let is_moved = matches!(discard.reason, Reason::Moved { .. });
-        let moved = discard.logs.iter().filter(|_| is_moved);
-        let copies: Vec<_> =
-            moved.filter_map(|old| self.0.any_log(old.topic_partition())).collect();
-        self.now_or_later(discard)?;
-        // Their marks had the next start discard the old logs.
-        copies.iter().try_for_each(|copy| remove_mark(file_system, copy.folder()))
+        self.now_or_later(discard)
+    }
+
+    /// The folder that an earlier move of this log has left in another directory. The log's mark
+    /// has the next start discard that folder, so the log must stay in its place until it is gone.
+    fn left_by_move(&self, log: &Log) -> Option<PathBuf> {
+        let postponed = self.0.logs.read().postponed.clone();
+        let moves = postponed.iter().filter(|one| matches!(one.reason, Reason::Moved { .. }));
+        let mut old = moves.flat_map(|one| &one.logs).filter(|old| {
+            old.topic_partition() == log.topic_partition() && old.folder() != log.folder()
+        });
+        let left = old.find(|old| self.0.config.file_system.exists(old.folder()))?;
+        Some(left.folder().to_owned())
     }
 
     fn attempt(
@@ -125,6 +131,9 @@ impl<'a> FolderDiscards<'a> {
             }
             // Readers must not reopen files by their old paths, which another log may get.
             log.for_each_file(DataFile::forget_name);
+        }
+        if let Some(left) = logs.iter().find_map(|log| self.left_by_move(log)) {
+            return Err(StorageError::io("rename", &left)(FolderInUse.into()));
         }
         let in_use = self.move_folders(dir, logs, reason)?;
         in_use.iter().for_each(|log| log.for_each_file(DataFile::close_for_good));

@@ -17,7 +17,9 @@ pub(super) fn check_page(server: &str, body: &str) -> Result<(), BucketError> {
         Some(is_truncated) => is_truncated.eq_ignore_ascii_case("false"),
         // Some stores leave that element out when it is false.
         None if body.contains("</ListBucketResult>") => {
-            let keys_max = text("MaxKeys").and_then(|most| most.parse().ok()).unwrap_or(PAGE_KEYS);
+            // `bucket check` asks for pages of one key, and counts the keys itself.
+            let keys_max = text("MaxKeys").and_then(|most| most.parse().ok());
+            let keys_max = keys_max.filter(|most| *most > 1).unwrap_or(PAGE_KEYS);
             text("NextMarker").is_none() && body.matches("<Contents>").count() < keys_max
         }
         // S3 may send an error after the status 200.
@@ -49,10 +51,12 @@ mod tests {
         let (more, token) = ("<IsTruncated>true</IsTruncated>", "NextContinuationToken");
         check("<IsTruncated>false</IsTruncated>").unwrap();
         check(&format!("{more}<{token}>a</{token}>")).unwrap();
-        check("<Contents></Contents>").unwrap();
+        check("<MaxKeys>1</MaxKeys><Contents></Contents>").unwrap();
         let full = "<Contents></Contents>".repeat(PAGE_KEYS);
-        let (small, marked) =
-            ("<MaxKeys>1</MaxKeys><Contents></Contents>", "<NextMarker>a</NextMarker>");
+        let (small, marked) = (
+            "<MaxKeys>2</MaxKeys><Contents></Contents><Contents></Contents>",
+            "<NextMarker>a</NextMarker>",
+        );
         for cut in [more, &format!("{more}<{token}></{token}>"), &full, small, marked] {
             assert!(check(cut).unwrap_err().to_string().contains("ListObjectsV2"));
         }

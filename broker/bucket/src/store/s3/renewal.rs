@@ -8,9 +8,6 @@ use std::time::{Duration, Instant};
 use object_store::aws::{AmazonS3, AmazonS3Builder};
 use parking_lot::Mutex;
 
-/// A store that refuses all credentials must not cause a request to their source for each call.
-const RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
-
 pub(super) struct RenewableClient {
     /// `None` if the credentials are fixed.
     builder: Option<AmazonS3Builder>,
@@ -34,13 +31,13 @@ impl RenewableClient {
         self.current.lock().clone()
     }
 
-    /// Has the next call fetch new credentials. Returns whether another attempt may have newer ones
-    /// than the call that has just failed, which may have begun before a renewal.
-    pub(super) fn renew(&self, refused: &CurrentClient) -> bool {
+    /// Has the next call fetch new credentials, at most once in `interval`. Returns whether another
+    /// attempt has newer ones than the call that has failed, which may have begun before a renewal.
+    pub(super) fn renew(&self, refused: &CurrentClient, interval: Duration) -> bool {
         let Some(builder) = &self.builder else { return false };
         let mut current = self.current.lock();
         if current.renewed_at == refused.renewed_at
-            && current.renewed_at.is_none_or(|at| at.elapsed() >= RENEWAL_INTERVAL)
+            && current.renewed_at.is_none_or(|at| at.elapsed() >= interval)
             && let Ok(client) = builder.clone().build()
         {
             *current = CurrentClient { client, renewed_at: Some(Instant::now()) };
