@@ -165,6 +165,7 @@ def a_move_on_smb_leaves_no_old_log_behind(site: Site) -> None:
         old = move(site, share)
         site.here.ottla("produce orders", "later\n")
     until(lambda: not old.exists(), "the old log is gone")
+    until(lambda: not list(share.glob("*/orders-0/replaces-the-log")), "the new log has lost its mark")
     site.here.ottla("topics delete orders")
     site.here.ottla("topics restore orders")
     assert site.here.ottla(CONSUME.format("orders")).split() == values

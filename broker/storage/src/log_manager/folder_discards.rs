@@ -10,6 +10,7 @@ use std::sync::Arc;
 use ottla_common::types::{TopicId, TopicPartition};
 
 use super::{DeletedFolder, LogManager};
+use crate::dir::completed_moves::remove_mark;
 use crate::dir::log_dirs::LogDir;
 use crate::disk::discard::{self, ClosedLog, Reason};
 use crate::disk::files::DataFile;
@@ -96,7 +97,20 @@ impl<'a> FolderDiscards<'a> {
             }
             synced => synced.inspect_err(|error| discard.dir.fail_unless_shortage(error))?,
         }
-        self.now_or_later(discard)
+        let is_moved = matches!(discard.reason, Reason::Moved { .. });
+        let moved = discard.logs.first().filter(|_| is_moved).cloned();
+        self.now_or_later(discard)?;
+        moved.map_or(Ok(()), |old| self.unmark_copy(&old))
+    }
+
+    /// Once the old log is gone, a mark could only make a start discard a later log of that name. A
+    /// copy that has not got the log's name yet still needs it.
+    fn unmark_copy(&self, old: &Log) -> Result<(), StorageError> {
+        let name = old.topic_partition();
+        let copy = self.0.any_log(name).filter(|copy| copy.folder().ends_with(name.to_string()));
+        let Some(copy) = copy.filter(|copy| copy.check_usable().is_ok()) else { return Ok(()) };
+        let removed = remove_mark(&self.0.config.file_system, copy.folder());
+        removed.inspect_err(|error| copy.dir().fail_unless_shortage(error))
     }
 
     /// The folder that an earlier move of this log has left in another directory. The log's mark
