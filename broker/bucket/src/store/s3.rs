@@ -24,7 +24,7 @@ use ottla_common::tls::{ConnectorOptions, Store};
 use ottla_metadata::config::broker::{CredentialSource, S3Config, ServerSideEncryption};
 
 use self::renewal::{CurrentClient, RenewableClient};
-use self::transport::{Connector, Setback};
+use self::transport::{Connector, Setback, cause_of};
 use self::xml::{element, one_line};
 use super::{Call, Listed, ListedPage, ObjectStore};
 use crate::error::BucketError;
@@ -201,8 +201,11 @@ fn credentials(
 }
 
 fn explain(key: &str, error: &object_store::Error) -> BucketError {
-    if let Some(setback) = Setback::behind(error) {
+    if let Some(setback) = cause_of::<Setback>(error) {
         return setback.0.clone();
+    }
+    if let Some(cause) = cause_of::<url::ParseError>(error) {
+        return BucketError::Unavailable(format!("bucket.s3.endpoint is no valid URL: {cause}"));
     }
     let text = error.to_string();
     // The rest of an answer may have keys or a token, also if it is quoted as unreadable.
@@ -442,7 +445,14 @@ mod tests {
 
     #[tokio::test]
     async fn an_endpoint_that_the_client_cannot_parse_is_an_error() {
-        let error = put("http://localhost.9000", &[]).await.to_string();
+        // Past the checks of the configuration, which know this one.
+        let config = S3Config {
+            access_key_id: Some("id".to_owned()),
+            secret_access_key: Some(ottla_common::config::Secret::new("secret".to_owned())),
+            ..config(Some(CredentialSource::Static), "http://localhost.9000")
+        };
+        let store = S3Store::new("records", "", &config).unwrap();
+        let error = store.put("a", Bytes::new()).await.unwrap_err().to_string();
         assert!(error.contains("bucket.s3.endpoint"), "{error}");
     }
 }

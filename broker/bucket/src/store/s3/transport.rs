@@ -33,11 +33,10 @@ const DRAIN_BYTES_PER_SECOND: u64 = 64 << 10;
 #[error("{0}")]
 pub(super) struct Setback(pub BucketError);
 
-impl Setback {
-    pub(super) fn behind<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a Self> {
-        std::iter::successors(Some(error), |error| (*error).source())
-            .find_map(|error| error.downcast_ref())
-    }
+/// The first error of type `T` among `error` and its sources.
+pub(super) fn cause_of<'a, T: Error + 'static>(error: &'a (dyn Error + 'static)) -> Option<&'a T> {
+    std::iter::successors(Some(error), |error| (*error).source())
+        .find_map(|error| error.downcast_ref())
 }
 
 /// Describes an answer that asks for another attempt.
