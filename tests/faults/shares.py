@@ -197,6 +197,17 @@ def a_deletion_waits_behind_a_move(site: Site) -> None:
     assert site.here.ottla(CONSUME.format("orders")).split() == ["before", "after"]
 
 
+def a_restored_log_has_no_mark(site: Site) -> None:
+    share = mount("share", Limit.SMB)
+    start(site, share)
+    site.here.ottla("produce orders", "before\n")
+    with move_while_read(site, share, "after"):
+        site.here.ottla("topics delete orders")
+    until(lambda: site.here.attempt("topics restore orders").returncode == 0, "the topic is restored")
+    assert site.here.ottla(CONSUME.format("orders")).split() == ["before", "after"]
+    assert not list(share.glob("*/orders-0/replaces-the-log"))
+
+
 def the_newest_log_survives_moves_that_wait(site: Site) -> None:
     """Whichever directory is read first at the start."""
     share = mount("share", Limit.SMB)
@@ -266,6 +277,7 @@ if __name__ == "__main__":
             a_deletion_on_smb_waits_for_an_open_file,
             a_move_on_smb_leaves_no_old_log_behind,
             a_deletion_waits_behind_a_move,
+            a_restored_log_has_no_mark,
             the_newest_log_survives_moves_that_wait,
             a_copy_that_cannot_take_its_name_still_counts,
             a_purge_on_nfs_ends_when_the_last_file_is_closed,

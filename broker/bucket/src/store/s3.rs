@@ -205,7 +205,7 @@ fn explain(key: &str, error: &object_store::Error) -> BucketError {
         return setback.0.clone();
     }
     if let Some(cause) = cause_of::<url::ParseError>(error) {
-        return BucketError::Unavailable(format!("bucket.s3.endpoint is no valid URL: {cause}"));
+        return BucketError::Unavailable(format!("bucket.s3.endpoint is not a valid URL: {cause}"));
     }
     let text = error.to_string();
     // The rest of an answer may have keys or a token, also if it is quoted as unreadable.
@@ -445,7 +445,7 @@ mod tests {
 
     #[tokio::test]
     async fn an_endpoint_that_the_client_cannot_parse_is_an_error() {
-        // Past the checks of the configuration, which know this one.
+        // The configuration would refuse this endpoint, so it is bypassed.
         let config = S3Config {
             access_key_id: Some("id".to_owned()),
             secret_access_key: Some(ottla_common::config::Secret::new("secret".to_owned())),

@@ -8,9 +8,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use ottla_common::types::{TopicId, TopicPartition};
+use tracing::warn;
 
 use super::{DeletedFolder, LogManager};
-use crate::dir::completed_moves::remove_mark;
+use crate::dir::completed_moves::{may_be_complete, remove_mark};
 use crate::dir::log_dirs::LogDir;
 use crate::disk::discard::{self, ClosedLog, Reason};
 use crate::disk::files::DataFile;
@@ -100,21 +101,27 @@ impl<'a> FolderDiscards<'a> {
         let is_moved = matches!(discard.reason, Reason::Moved { .. });
         let moved = discard.logs.first().filter(|_| is_moved).cloned();
         self.now_or_later(discard)?;
-        moved.map_or(Ok(()), |old| self.unmark_copy(&old))
+        moved.inspect(|old| self.unmark_copy(old));
+        Ok(())
     }
 
     /// Once the old log is gone, a mark could only make a start discard a later log of that name. A
-    /// copy that has not got the log's name yet still needs it.
-    fn unmark_copy(&self, old: &Log) -> Result<(), StorageError> {
-        let name = old.topic_partition();
-        let copy = self.0.any_log(name).filter(|copy| copy.folder().ends_with(name.to_string()));
-        let Some(copy) = copy.filter(|copy| copy.check_usable().is_ok()) else { return Ok(()) };
-        let removed = remove_mark(&self.0.config.file_system, copy.folder());
-        removed.inspect_err(|error| copy.dir().fail_unless_shortage(error))
+    /// copy that still has its temporary name needs it. If this fails, the next move or start
+    /// removes the mark.
+    fn unmark_copy(&self, old: &Log) {
+        let (name, file_system) = (old.topic_partition(), &self.0.config.file_system);
+        for dir in self.0.dirs.iter().filter(|dir| dir.check_online().is_ok()) {
+            let folder = dir.path().join(name.to_string());
+            if may_be_complete(file_system, &folder)
+                && let Err(error) = remove_mark(file_system, &folder)
+            {
+                warn!(log = %name, %error, "cannot remove the mark of a finished move");
+            }
+        }
     }
 
-    /// The folder that an earlier move of this log has left in another directory. The log's mark
-    /// has the next start discard that folder, so the log must stay in its place until it is gone.
+    /// The folder that an earlier move of this log has left in another directory. The next start
+    /// discards it only if it finds the log's mark, so the log stays until that folder is gone.
     fn left_by_move(&self, log: &Log) -> Option<PathBuf> {
         let postponed = self.0.logs.read().postponed.clone();
         let moves = postponed.iter().filter(|one| matches!(one.reason, Reason::Moved { .. }));

@@ -21,7 +21,7 @@ use super::checkpointing::note;
 use super::folder_discards::{FolderDiscards, PostponedDiscard};
 use super::lifecycle::close_and_keep;
 pub use super::log_copy::CopyError;
-use crate::dir::completed_moves::{mark_complete, may_be_complete, remove_mark, rename_folder};
+use crate::dir::completed_moves::{mark_complete, remove_mark, rename_folder};
 use crate::dir::log_dirs::LogDir;
 use crate::dir::open_options::OpenOptions;
 use crate::disk::discard::Reason;
@@ -86,10 +86,8 @@ impl LogManager {
         // An earlier move may have left its old log in the way, and its mark on this log. With two
         // marks, a start could not tell which log is the newer.
         FolderDiscards::of(self).finish(|name| name == topic_partition)?;
-        if may_be_complete(&self.config.file_system, log.folder()) {
-            let removed = remove_mark(&self.config.file_system, log.folder());
-            removed.inspect_err(|error| log.dir().fail_unless_shortage(error))?;
-        }
+        let removed = remove_mark(&self.config.file_system, log.folder());
+        removed.inspect_err(|error| log.dir().fail_unless_shortage(error))?;
         let future =
             self.create_future(&log, to, now_ms).inspect_err(|e| to.fail_unless_shortage(e))?;
         info!(log = %topic_partition, to = %to.path().display(), "moving to another directory");

@@ -94,7 +94,10 @@ impl HttpService for Pool {
 
         // The signature covers the host in this form: in small letters, without a default port.
         let url = Url::parse(&head.uri.to_string());
-        let url = url.map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))?;
+        // This may be a source of credentials, whose URL holds secrets.
+        let host = head.uri.host().unwrap_or_default();
+        let invalid = |error| BucketError::Unavailable(format!("invalid URL for {host}: {error}"));
+        let url = url.map_err(|error| repeat(invalid(error)))?;
 
         let idle = self.idle.lock().pop();
         let client = idle.unwrap_or_else(|| HttpClient::new(self.tls.clone(), BODY_BYTES_MAX));
