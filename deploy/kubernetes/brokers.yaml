@@ -109,28 +109,43 @@ data:
     broker-1.broker
     broker-2.broker
   in-sync: |
-    #!/bin/bash
-    # The brokers' startup probe. It succeeds when this broker is ready, and all brokers report that every partition has a
-    # leader and all its replicas in sync. Until then Kubernetes neither updates nor evicts the next broker.
-    # usage: in-sync SECRETS_FILE THIS_HOST FILE_WITH_ALL_HOSTS
     set -u
-    token=$(sed -n 's/^http\.auth\.token=//p' "$1")
-
-    get() { # HOST PATH
-        {
-            printf 'GET %s HTTP/1.1\r\nHost: %s\r\nAuthorization: Bearer %s\r\nConnection: close\r\n\r\n' "$2" "$1" "$token" >&3
-            cat <&3
-        } 3<>"/dev/tcp/$1/9180"
-    }
     fail() { echo "$1" && exit 1; }
-
+    get() { # HOST PATH
+        printf 'GET %s HTTP/1.1\r\nHost: %s\r\nAuthorization: Bearer %s\r\nConnection: close\r\n\r\n' "$2" "$1" "$token" |
+            timeout 10 bash -c 'exec 3<>"/dev/tcp/$0/9180" && cat >&3 && exec cat <&3' "$1" 2>/dev/null
+    }
+    figures() { # HOST…
+        for host; do
+            get "$host" /metrics | awk -v host="$host" '
+                sub(/^ottla_broker_/, "") { value[$1] = $2 + 0 }
+                END {
+                    if (!value["registered"] || !("offline_partitions" in value)) print host
+                    else print host, value["brokers"], value["partitions"], value["under_replicated_partitions"], value["offline_partitions"]
+                }' &
+        done
+        wait
+    }
+    check_partitions() { # HOST…
+        local host live under_replicated offline answered=0 most_live=1
+        silent=()
+        while read -r host live _ under_replicated offline; do
+            [ -n "$live" ] || { silent+=("$host") && continue; }
+            [ "$under_replicated $offline" = "0 0" ] ||
+                fail "$host reports: under_replicated_partitions $under_replicated, offline_partitions $offline"
+            answered=$((answered + 1)) most_live=$((live > most_live ? live : most_live))
+        done < <(figures "$@")
+        [ ${#silent[@]} = 0 ] || [ "$answered" -ge "$most_live" ] || fail "no metrics from ${silent[*]}"
+    }
+    require_in_sync() { # HOST…
+        check_partitions "$@"
+        [ ${#silent[@]} = 0 ] || { sleep 5 && check_partitions "$@"; }
+    }
+    token=$(sed -n 's/^http\.auth\.token=//p' "$1")
     [[ $(get "$2" /ready) = "HTTP/1.1 200 "* ]] || fail "this broker is not ready"
-    hosts=$(cat "$3") || exit
-    for host in $hosts; do
-        counts=$(get "$host" /metrics | grep -E '^ottla_broker_(under_replicated|offline)_partitions ')
-        [ -n "$counts" ] || fail "$host does not serve its metrics"
-        [ "$(grep -cE ' 0(\.0)?$' <<<"$counts")" = 2 ] || fail "$host reports: ${counts//$'\n'/, }"
-    done
+    mapfile -t hosts <"$3" || exit
+    require_in_sync "${hosts[@]}"
+  min-nodes: "1"
 ---
 apiVersion: v1
 kind: Service
@@ -166,19 +181,20 @@ spec:
       labels:
         app.kubernetes.io/name: ottla
         app.kubernetes.io/component: broker
+      # A checksum restarts the pods when their configuration changes.
       annotations:
-        # Restarts the pods when their configuration changes.
         checksum/config: 1e789885d293887c3f2a82404658be1883c75f88e414c35036beb7b77938d5c8
     spec:
       terminationGracePeriodSeconds: 180
       automountServiceAccountToken: false
       enableServiceLinks: false
       securityContext:
-        runAsNonRoot: true
-        runAsUser: 10001
         fsGroup: 10001
         fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
+        runAsNonRoot: true
+        runAsUser: 10001
+        seccompProfile:
+          type: RuntimeDefault
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
@@ -195,20 +211,33 @@ spec:
           ports:
             - {name: kafka, containerPort: 9092}
             - {name: http, containerPort: 9180}
-          # A restart would not speed up recovery or catching up, so this probe waits for weeks.
+          # A restart would not speed up recovery, so this probe waits for weeks.
           startupProbe:
-            exec:
-              command: [bash, /etc/ottla/in-sync, /etc/ottla/broker.secrets, 127.0.0.1, /etc/ottla/hosts]
+            httpGet: {path: /health, port: http}
             periodSeconds: 5
-            timeoutSeconds: 30
             failureThreshold: 1000000
           livenessProbe:
             httpGet: {path: /health, port: http}
             timeoutSeconds: 5
             failureThreshold: 6
+          # Not in the ConfigMap, which a rollback replaces while the pods run.
           readinessProbe:
-            httpGet: {path: /ready, port: http}
-            timeoutSeconds: 5
+            exec:
+              command:
+                - bash
+                - -c
+                - |
+                  read -ra first_process </proc/1/stat
+                  passed=/dev/shm/in-sync-${first_process[21]}
+                  if [ ! -e "$passed" ]; then
+                      bash /etc/ottla/in-sync /etc/ottla/broker.secrets 127.0.0.1 /etc/ottla/hosts && : >"$passed"
+                      exit
+                  fi
+                  exec 3<>/dev/tcp/127.0.0.1/9180 || exit
+                  printf 'GET /ready HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n' >&3
+                  read -r _ status _ <&3
+                  [ "$status" = 200 ] || { echo "this broker is not ready" && exit 1; }
+            timeoutSeconds: 40
           volumeMounts:
             - {name: config, mountPath: /etc/ottla, readOnly: true}
             - {name: data, mountPath: /var/lib/ottla}

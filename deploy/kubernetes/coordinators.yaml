@@ -77,6 +77,7 @@ data:
     super.digest=${file:/etc/ottla/coordinator.secrets:super.digest}
     peer.key=${file:/etc/ottla/coordinator.secrets:peer.key}
     http.auth.token=${file:/etc/ottla/coordinator.secrets:http.auth.token}
+  min-nodes: "1"
 ---
 apiVersion: v1
 kind: Service
@@ -111,19 +112,20 @@ spec:
       labels:
         app.kubernetes.io/name: ottla
         app.kubernetes.io/component: coordinator
+      # The checksum restarts the pods when their configuration changes.
       annotations:
-        # Restarts the pods when their configuration changes.
         checksum/config: 1c446bf652973c4df85112141335ae220ed0895342b9797c298baf9a2c3892bb
     spec:
       terminationGracePeriodSeconds: 60
       automountServiceAccountToken: false
       enableServiceLinks: false
       securityContext:
-        runAsNonRoot: true
-        runAsUser: 10001
         fsGroup: 10001
         fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
+        runAsNonRoot: true
+        runAsUser: 10001
+        seccompProfile:
+          type: RuntimeDefault
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname

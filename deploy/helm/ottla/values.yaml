@@ -7,6 +7,13 @@ imagePullPolicy: ""
 imagePullSecrets: []
 # Listen on [::] instead of 0.0.0.0. Only images up to 0.3.0 need that for pods with IPv6 addresses.
 ipv6: false
+# Brokers, and likewise coordinators, share a node only if there are this many nodes. Set 1 for a test on a single node. With 0, "helm install"
+# takes 3, an upgrade keeps the number, and "helm template" takes 1. Needs Kubernetes 1.28.
+minNodes: 0
+# Whether the pods run as the user and fsGroup 10001. Set false where the platform assigns both, as OpenShift does.
+fixedUser: true
+# Keys that replace or add to those of every pod's securityContext, such as runAsUser and fsGroup.
+podSecurityContext: {}
 
 coordinators:
   # 1, 3 or 5. Choose before the first installation: the ensemble's log decides who belongs to it afterwards.
@@ -20,10 +27,18 @@ coordinators:
   spreadOver: [kubernetes.io/hostname]
   nodeSelector: {}
   tolerations: []
+  affinity: {}
+  priorityClassName: ""
+  podLabels: {}
+  podAnnotations: {}
+  # Further volumes, such as a secret with a keytab. Mount them outside of /etc/ottla and /var/lib/ottla.
+  extraVolumes: []
+  extraVolumeMounts: []
   # Further keys of coordinator.properties.
   config: {}
 
 brokers:
+  # Drain the last brokers before you lower it: see docs/operate/kubernetes.md#grow-and-shrink.
   replicas: 3
   storage: 100Gi
   storageClass: ""
@@ -36,6 +51,12 @@ brokers:
   racks: []
   nodeSelector: {}
   tolerations: []
+  affinity: {}
+  priorityClassName: ""
+  podLabels: {}
+  podAnnotations: {}
+  extraVolumes: []
+  extraVolumeMounts: []
   # Whether the brokers get a token for the API server, with which they fetch the keys that sign the tokens of service accounts.
   mountServiceAccountToken: false
   # Further keys of broker.properties, such as "num.partitions: 6". Numbers of 16 digits or more may need quotes.
@@ -81,6 +102,14 @@ console:
   sourceRanges: []
   resources:
     requests: {cpu: 50m, memory: 128Mi}
+  nodeSelector: {}
+  tolerations: []
+  affinity: {}
+  priorityClassName: ""
+  podLabels: {}
+  podAnnotations: {}
+  extraVolumes: []
+  extraVolumeMounts: []
 
 monitoring:
   # A PodMonitor and a PrometheusRule with the alerts. They need the Prometheus Operator.

@@ -15,6 +15,12 @@ from servers import Failed, until
 
 DEPLOY = Path(__file__).resolve().parents[3] / "deploy"
 CHART, SECURE, NAMESPACE = DEPLOY / "helm/ottla", WORK / "secure", "shop"
+POD_VALUES = {
+    "podLabels": {"team": "shop"}, "podAnnotations": {"note": "a: b"}, "priorityClassName": "high",
+    "nodeSelector": {"disk": "ssd"}, "tolerations": [{"operator": "Exists"}],
+    "affinity": {"nodeAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": [{"weight": 1, "preference": {}}]}},
+    "extraVolumes": [{"name": "keytab", "projected": {"sources": []}}], "extraVolumeMounts": [{"name": "keytab", "mountPath": "/keytab"}],
+}
 passed = 0
 
 
@@ -67,6 +73,11 @@ def check_templates():
                           ({"brokers": {"config": {"log.retention.ms": 2**63 - 1}}}, "log.retention.ms in quotes"),
                           ({"coordinators": {"config": {"container.unused.max.ms": 2**53 + 1}}}, "in quotes"),
                           ({"brokers": {"racks": ["a", "b"]}}, "an entry for each"),
+                          ({"minNodes": 3, "brokers": {"spreadOver": ["zone"]}}, "minNodes needs"),
+                          ({"brokers": {"podLabels": {"app.kubernetes.io/name": "a"}}}, "from podLabels"),
+                          ({"console": {"podAnnotations": {"checksum/config": "a"}}}, "from podAnnotations"),
+                          ({"brokers": {"extraVolumes": [{"name": "data"}]}}, "rename data"),
+                          ({"brokers": {"extraVolumeMounts": [{"name": "a", "mountPath": "/etc/ottla/a"}]}}, "move a"),
                           ({"external": {"type": "NodePort", "loadBalancerNodePorts": False}}, "loadBalancerNodePorts"),
                           ({"external": {"type": "NodePort", "sourceRanges": ["192.0.2.0/24"]}}, "sourceRanges")]:
         result = helm_template(values)
@@ -102,6 +113,10 @@ def check_templates():
     check("a bucket has a region also with the stored values of 0.1", "\nbucket.s3.region=us-east-1\n" in config, config)
     console = render({"console": {"serviceType": "LoadBalancer", "sourceRanges": ["192.0.2.0/24"]}})["Service", "console"]["spec"]
     check("the console's load balancer can be limited", console["loadBalancerSourceRanges"] == ["192.0.2.0/24"])
+    unset = dict.fromkeys(POD_VALUES)
+    check("the stored values of 0.3 still work", default == render(
+        {**dict.fromkeys(("minNodes", "fixedUser", "podSecurityContext")), "brokers": unset, "coordinators": unset, "console": unset}))
+    check_pod_values()
     check("the values of a release without buckets still work", render({"bucket": None}) == default)
     monitored = render({"monitoring": {"prometheusOperator": True, "dashboards": True}})
     check("the rule has the alerts",
@@ -110,6 +125,44 @@ def check_templates():
           {name: json.loads(text) for name, text in monitored["ConfigMap", "ottla-dashboards"]["data"].items()} ==
           {f"ottla-{path.name}": json.loads(path.read_text()) for path in DEPLOY.glob("monitoring/dashboards/*.json")})
     return monitored["PodMonitor", "ottla"]["spec"]["podMetricsEndpoints"][0]
+
+
+def check_pod_values():
+    everywhere = dict.fromkeys(("brokers", "coordinators", "console"), POD_VALUES)
+    rendered = render({**everywhere, "fixedUser": False, "podSecurityContext": {"supplementalGroups": [5]}})
+    for owner in [("StatefulSet", "broker"), ("StatefulSet", "coordinator"), ("Deployment", "console")]:
+        template = rendered[owner]["spec"]["template"]
+        metadata, pod = template["metadata"], template["spec"]
+        found = {"podLabels": {"team": metadata["labels"]["team"]}, "podAnnotations": {"note": metadata["annotations"]["note"]},
+                 "extraVolumes": pod["volumes"][-1:], "extraVolumeMounts": pod["containers"][0]["volumeMounts"][-1:],
+                 **{key: pod[key] for key in ("affinity", "priorityClassName", "nodeSelector", "tolerations")}}
+        check(f"the {owner[1]}'s pod has the user's values", found == POD_VALUES, found)
+        check("its selector does not", "team" not in rendered[owner]["spec"]["selector"]["matchLabels"])
+        context = pod["securityContext"]
+        check("the platform may assign its user",
+              not context.keys() & {"runAsUser", "fsGroup"} and context["runAsNonRoot"] and context["supplementalGroups"] == [5], context)
+
+
+def min_nodes(stored):
+    return {stored["StatefulSet", kind]["spec"]["template"]["spec"]["topologySpreadConstraints"][0].get("minDomains")
+            for kind in ("broker", "coordinator")}
+
+
+def check_upgrade_of_the_release():
+    """The chart of 0.3.0, with its stored values and with none."""
+    archive = WORK / "released.tar"
+    run("git", "-c", "safe.directory=*", "-C", DEPLOY.parent, "archive", "-o", archive, "7f7fdf1", "deploy/helm", "deploy/monitoring")
+    run("tar", "-xf", archive, "-C", WORK)
+    run("kubectl", "create", "namespace", "released")
+    make_secrets("--new", namespace="released", folder=WORK / "released")
+    run("helm", "install", "ottla", WORK / "deploy/helm/ottla", "-n", "released", "--set=image=ottla")
+    for values in ("--reuse-values", "--set=image=ottla"):
+        run("helm", "upgrade", "ottla", CHART, "-n", "released", values)
+        stored = objects("released")
+        check(f"an upgrade of 0.3.0 with {values} demands no nodes, and keeps healing", (min_nodes(stored), healing(stored)) == ({None}, "on"))
+    for values in ("--set=image=ottla,minNodes=2", "--set=image=ottla"):
+        run("helm", "upgrade", "ottla", CHART, "-n", "released", values)
+        check(f"{values} then demands two", min_nodes(objects("released")) == {2})
 
 
 def install():
@@ -124,15 +177,16 @@ def install():
     result = attempt(DEPLOY / "kubernetes/make-secrets", NAMESPACE, WORK / "plain")
     check("the folder of another namespace is refused", result.returncode != 0 and not result.stdout, result.stderr)
 
+    check_upgrade_of_the_release()
     make_secrets("--new")
     check_authority_stays()
     run("helm", "install", "ottla", CHART, "-n", NAMESPACE, "--set=image=registry.example/ottla:1")
-    make_secrets("--external-domain", "kafka.example", "--console-host", "console.example")
+    make_secrets("--external-domain", "kafka.example", "--console-host", "console.example", "--cluster-domain", "k8s.example")
     # A renewal, which must keep those names.
     make_secrets()
     values = {"external": {"domain": "kafka.example", "sourceRanges": ["192.0.2.0/24"], "loadBalancerNodePorts": False,
                            "trafficPolicy": "Local"},
-              "console": {"host": "console.example"}, "imagePullPolicy": "Never",
+              "console": {"host": "console.example", **POD_VALUES}, "imagePullPolicy": "Never",
               "brokers": {"racks": ["north", "east", "west"],
                           "config": {"log.retention.bytes": 5000000000, "auto.create.topics.enable": False,
                                      "log.message.timestamp.after.max.ms": str(2**63 - 1)}},
@@ -143,7 +197,15 @@ def install():
     check("an upgrade cannot shrink the ensemble", "keep coordinators.replicas at 3" in result.stderr, result.stderr)
     stored = objects(NAMESPACE)
     check("a new cluster heals itself, also after an upgrade", healing(stored) == "on")
+    check("it needs three nodes, also after an upgrade", min_nodes(stored) == {3})
+    annotations = stored["Service", "broker-0-external"]["metadata"]["annotations"]
+    check("old and new versions of ExternalDNS find the name",
+          {annotations[f"external-dns.{part}kubernetes.io/hostname"] for part in ("", "alpha.")} == {"broker-0.kafka.example"})
     for kind in ("broker", "coordinator"):
+        certificate = run("openssl", "x509", "-noout", "-ext", "subjectAltName", stdin=decoded(stored["Secret", f"ottla-{kind}"])["server.pem"])
+        usual = {f"{start}{kind}{end}" for start in ("", f"{kind}-2.")
+                 for end in ("", ".shop.svc", ".shop.svc.cluster.local", ".shop.svc.k8s.example")}
+        check(f"the {kind}s' certificate has the usual names", usual <= set(re.findall(r"DNS:([^,\s]+)", certificate)), certificate)
         pod = stored["StatefulSet", kind]["spec"]["template"]["spec"]
         check(f"tainted nodes do not count for {kind}s", pod["topologySpreadConstraints"][0]["nodeTaintsPolicy"] == "Honor")
         check(f"{kind}s have the pull policy", pod["containers"][0]["imagePullPolicy"] == "Never")
@@ -247,7 +309,9 @@ def check_pods(stored, endpoint):
             pod.process.terminate()
         produce()
         other = next(each for each in brokers if each is not broker)
-        check(f"while {broker.name} is down, no broker would count as started", not other.passes("startup"))
+        result = other.execute("bash", "/etc/ottla/in-sync", "/etc/ottla/broker.secrets", "127.0.0.1", "/etc/ottla/hosts")
+        check(f"while {broker.name} is down, no restarted broker would become ready", "under_replicated" in result.stdout, result)
+        check("one that was ready stays so", other.passes("readiness"))
         for pod in (broker, coordinator):
             pod.start()
         publish(stored, pods)
@@ -269,14 +333,14 @@ def check_catching_up(broker, admin, outside, publish_names):
     outside("produce", "large", stdin=("x" * 999 + "\n") * 5000)
     broker.start()
     publish_names()
-    until(lambda: broker.passes("readiness"), "the broker is ready")
-    probe = broker.container["startupProbe"]["exec"]["command"]
+    until(lambda: broker.passes("startup"), "the broker has started")
+    probe = broker.container["readinessProbe"]["exec"]["command"]
     until(lambda: "under_replicated_partitions 1" in broker.execute(*probe).stdout, "the probe names the one partition", pause_s=0.3)
-    check("a broker that is ready but behind has not started", not broker.passes("startup"))
+    check("a broker that is behind is live but not ready", broker.passes("liveness") and not broker.passes("readiness"))
     for each in "123":
         outside("configs", "unset", "broker", each, "leader.replication.throttled.rate")
     broker.until_ready()
-    check("it has started once it has caught up", admin("cluster", "health", "--wait", "--timeout=60s").returncode == 0)
+    check("it is ready once it has caught up", admin("cluster", "health", "--wait", "--timeout=60s").returncode == 0)
 
 
 def check_console(password):

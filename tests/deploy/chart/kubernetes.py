@@ -21,8 +21,8 @@ WORK = Path.home()
 ADDRESSES = (f"127.0.1.{number}" for number in itertools.count(1))
 
 
-def attempt(*command, stdin="", **options):
-    return subprocess.run(list(map(str, command)), input=stdin, capture_output=True, text=True, timeout=120, **options)
+def attempt(*command, stdin="", timeout=120, **options):
+    return subprocess.run(list(map(str, command)), input=stdin, capture_output=True, text=True, timeout=timeout, **options)
 
 
 def run(*command, **options):
@@ -38,7 +38,7 @@ def start(name, command, **options):
     return process
 
 
-def start_api_server():
+def start_api_server(address="127.0.0.1"):
     """Returns its processes. kubectl and helm then use it."""
     token = secrets.token_hex(16)
     (WORK / "tokens").write_text(f"{token},admin,1,system:masters\n")
@@ -46,11 +46,11 @@ def start_api_server():
     etcd = start("etcd", ["etcd", "--data-dir", "etcd"])
     etcd.until_it_listens(2379)
     server = start("kube-apiserver", [
-        "kube-apiserver", "--etcd-servers=http://127.0.0.1:2379", "--bind-address=127.0.0.1", "--advertise-address=127.0.0.1",
+        "kube-apiserver", "--etcd-servers=http://127.0.0.1:2379", "--bind-address=0.0.0.0", f"--advertise-address={address}",
         "--endpoint-reconciler-type=none", "--cert-dir=certs", "--token-auth-file=tokens", "--service-account-issuer=local",
         "--service-account-key-file=accounts.key", "--service-account-signing-key-file=accounts.key"])
     server.until_it_listens(6443)
-    run("kubectl", "config", "set-cluster", "test", "--server=https://127.0.0.1:6443",
+    run("kubectl", "config", "set-cluster", "test", f"--server=https://{address}:6443",
         f"--certificate-authority={WORK}/certs/apiserver.crt")
     run("kubectl", "config", "set-credentials", "test", f"--token={token}")
     run("kubectl", "config", "set-context", "test", "--cluster=test", "--user=test")
@@ -94,6 +94,7 @@ class Pod:
         fields = {"metadata.name": name, "metadata.namespace": owner["metadata"]["namespace"]}
         self.variables = {each["name"]: fields[each["valueFrom"]["fieldRef"]["fieldPath"]] for each in self.container["env"]}
         self.mounts = {mount["mountPath"]: base / name / mount["name"] for mount in self.container["volumeMounts"]}
+        self.mounts["/dev/shm"] = base / name / "shm"
         for folder in self.mounts.values():
             folder.mkdir(parents=True)
         for volume in template["spec"]["volumes"]:
@@ -105,6 +106,8 @@ class Pod:
     def local(self, text):
         for path, folder in self.mounts.items():
             text = text.replace(path, str(folder))
+        if self.process is not None:
+            text = text.replace("/proc/1/", f"/proc/{self.process.process.pid}/")
         return text if ":" in self.address else text.replace("0.0.0.0", self.address).replace("127.0.0.1", self.address)
 
     def start(self, address=None):
@@ -157,7 +160,7 @@ def publish(stored, pods):
         for pod in pods.values() if kind == "Service" else []:
             if service["spec"]["selector"].items() <= pod.labels.items():
                 short = f"{pod.name}.{name}" if service["spec"]["clusterIP"] == "None" else name
-                external = service["metadata"].get("annotations", {}).get("external-dns.alpha.kubernetes.io/hostname", "")
+                external = service["metadata"].get("annotations", {}).get("external-dns.kubernetes.io/hostname", "")
                 hosts.append(f"{pod.address} {short} {short}.{service['metadata']['namespace']}.svc {external}")
     # One write of a constant length, so that no server sees an empty file.
     with open(WORK / "hosts", "r+") as file:

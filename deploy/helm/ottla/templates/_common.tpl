@@ -50,87 +50,6 @@ that the plain manifests work in any.
 {{- end }}
 {{- end }}
 
-{{/* What all pods share. */}}
-{{- define "ottla.pod" -}}
-enableServiceLinks: false
-securityContext:
-  runAsNonRoot: true
-  runAsUser: 10001
-  fsGroup: 10001
-  fsGroupChangePolicy: OnRootMismatch
-  seccompProfile: {type: RuntimeDefault}
-{{- with .Values.imagePullSecrets }}
-imagePullSecrets: {{- toYaml . | nindent 2 }}
-{{- end }}
-{{- end }}
-
-{{/* What all containers share. Takes a list: the root, and the component's values. */}}
-{{- define "ottla.container" -}}
-image: {{ required "set image to the one that you have built: see docs/operate/kubernetes.md#install" (first .).Values.image | quote }}
-{{- with (first .).Values.imagePullPolicy }}
-imagePullPolicy: {{ . }}
-{{- end }}
-env:
-  - name: POD
-    valueFrom:
-      fieldRef: {fieldPath: metadata.name}
-  - name: NAMESPACE
-    valueFrom:
-      fieldRef: {fieldPath: metadata.namespace}
-resources: {{- toYaml (last .).resources | nindent 2 }}
-securityContext:
-  allowPrivilegeEscalation: false
-  readOnlyRootFilesystem: true
-  capabilities: {drop: [ALL]}
-{{- end }}
-
-{{/* Where a server's pods run. Takes a list: the component, and its values. */}}
-{{- define "ottla.placement" -}}
-topologySpreadConstraints:
-{{- range (last .).spreadOver }}
-  - maxSkew: 1
-    topologyKey: {{ . }}
-    whenUnsatisfiable: DoNotSchedule
-    # Otherwise a tainted node, such as the control plane, counts as an empty one, and no other may take a second pod.
-    nodeTaintsPolicy: Honor
-    labelSelector:
-      matchLabels: {{- include "ottla.labels" (first $) | nindent 8 }}
-{{- else }} []
-{{- end }}
-{{- with (last .).nodeSelector }}
-nodeSelector: {{- toYaml . | nindent 2 }}
-{{- end }}
-{{- with (last .).tolerations }}
-tolerations: {{- toYaml . | nindent 2 }}
-{{- end }}
-{{- end }}
-
-{{/* A component's config files and secrets, in one directory. Takes the component's name. */}}
-{{- define "ottla.volumes" -}}
-volumes:
-  - name: config
-    projected:
-      sources:
-        - configMap: {name: ottla-{{ . }}}
-        - secret: {name: ottla-{{ . }}}
-      # Octal 0440.
-      defaultMode: 288
-{{- end }}
-
-{{/* What the containers of brokers and coordinators share. */}}
-{{- define "ottla.server" -}}
-livenessProbe:
-  httpGet: {path: /health, port: http}
-  timeoutSeconds: 5
-  failureThreshold: 6
-readinessProbe:
-  httpGet: {path: /ready, port: http}
-  timeoutSeconds: 5
-volumeMounts:
-  - {name: config, mountPath: /etc/ottla, readOnly: true}
-  - {name: data, mountPath: /var/lib/ottla}
-{{- end }}
-
 {{/* Takes a server's values. */}}
 {{- define "ottla.storage" -}}
 volumeClaimTemplates:
@@ -155,4 +74,18 @@ spec:
   maxUnavailable: 1
   selector:
     matchLabels: {{- include "ottla.labels" . | nindent 6 }}
+{{- end }}
+
+{{/* Whether this is "helm install" of a new cluster: "true", or empty. "helm template" and Argo CD take every run for an installation, but
+they find no secret. Takes the root. */}}
+{{- define "ottla.isNew" -}}
+{{- $isRunning := lookup "v1" "ConfigMap" .Release.Namespace "ottla-broker" }}
+{{- if and .Release.IsInstall (not $isRunning) (lookup "v1" "Secret" .Release.Namespace "ottla-broker") }}true{{ end }}
+{{- end }}
+
+{{/* Scripts in files/, joined and without their comments and empty lines. Takes a list: the root, and their names. */}}
+{{- define "ottla.script" -}}
+{{- $text := "" }}
+{{- range rest . }}{{ $text = print $text ((first $).Files.Get (print "files/" .)) }}{{ end }}
+{{- regexReplaceAll "(?m)^ *(#.*)?\n" $text "" | trim }}
 {{- end }}

@@ -47,12 +47,10 @@ config.providers.file.param.allowed.paths=/etc/ottla/coordinator.secrets
 {{- $own }}{{ include "ottla.properties" (list $config $own) }}
 {{- end }}
 
-{{/* Takes the root. A new cluster heals itself, and an upgrade does not turn that on. "helm template" and Argo CD take every run for an
-installation, but they find no secret. */}}
+{{/* Takes the root. A new cluster heals itself, and an upgrade does not turn that on. */}}
 {{- define "ottla.healing" -}}
 {{- $running := lookup "v1" "ConfigMap" .Release.Namespace "ottla-broker" | dig "data" "broker-0.properties" "" }}
-{{- $isNew := and .Release.IsInstall (not $running) (not (empty (lookup "v1" "Secret" .Release.Namespace "ottla-broker"))) }}
-{{- or $isNew (regexMatch "(?mi)^cluster[.]healing=on$" $running) | ternary "on" "plan" }}
+{{- or (not (empty (include "ottla.isNew" .))) (regexMatch "(?mi)^cluster[.]healing=on$" $running) | ternary "on" "plan" }}
 {{- end }}
 
 {{- define "ottla.broker.own" -}}

@@ -15,7 +15,8 @@ data:
     {{- range until (int $values.replicas) }}
     broker-{{ . }}.broker
     {{- end }}
-  in-sync: | {{- .Files.Get "files/in-sync" | trim | nindent 4 | replace "\n    \n" "\n\n" }}
+  in-sync: | {{- include "ottla.script" (list . "brokers.sh" "in-sync") | nindent 4 }}
+  min-nodes: {{ include "ottla.minNodes" (list . "broker" $values) | quote }}
 ---
 apiVersion: v1
 kind: Service
@@ -46,13 +47,13 @@ spec:
     matchLabels: {{- include "ottla.labels" "broker" | nindent 6 }}
   template:
     metadata:
-      labels: {{- include "ottla.labels" "broker" | nindent 8 }}
-      annotations:
-        # Restarts the pods when their configuration changes.
-        checksum/config: {{ include "ottla.broker.properties" (list . 0) | sha256sum }}
-        {{- with $values.racks }}
-        checksum/racks: {{ join "," . | sha256sum }}
-        {{- end }}
+      labels: {{- include "ottla.podLabels" (list "broker" $values) | nindent 8 }}
+      # A checksum restarts the pods when their configuration changes.
+      {{- $checksums := dict "checksum/config" (include "ottla.broker.properties" (list . 0) | sha256sum) }}
+      {{- with $values.racks }}
+      {{- $_ := set $checksums "checksum/racks" (join "," . | sha256sum) }}
+      {{- end }}
+      annotations: {{- include "ottla.podAnnotations" (list $checksums $values) | nindent 8 }}
     spec:
       terminationGracePeriodSeconds: 180
       {{- with (.Values.bucket).serviceAccount }}
@@ -60,7 +61,7 @@ spec:
       {{- end }}
       automountServiceAccountToken: {{ .Values.brokers.mountServiceAccountToken | default false }}
       {{- include "ottla.pod" . | nindent 6 }}
-      {{- include "ottla.placement" (list "broker" $values) | nindent 6 }}
+      {{- include "ottla.placement" (list . "broker" $values) | nindent 6 }}
       containers:
         - name: broker
           args: ["broker", "--config", "/etc/ottla/$(POD).properties"]
@@ -74,14 +75,17 @@ spec:
             {{- if .Values.external.domain }}
             - {name: external, containerPort: 9094}
             {{- end }}
-          # A restart would not speed up recovery or catching up, so this probe waits for weeks.
-          startupProbe:
+          # A restart would not speed up recovery, so this probe waits for weeks.
+          {{- include "ottla.health" 1000000 | nindent 10 }}
+          # Not in the ConfigMap, which a rollback replaces while the pods run.
+          readinessProbe:
             exec:
-              command: [bash, /etc/ottla/in-sync, /etc/ottla/broker.secrets, 127.0.0.1, /etc/ottla/hosts]
-            periodSeconds: 5
-            timeoutSeconds: 30
-            failureThreshold: 1000000
-          {{- include "ottla.server" . | nindent 10 }}
+              command:
+                - bash
+                - -c
+                - | {{- include "ottla.script" (list . "ready") | nindent 18 }}
+            timeoutSeconds: 40
+          {{- include "ottla.mounts" (list "broker" $values) | nindent 10 }}
           {{- include "ottla.container" (list . $values) | nindent 10 }}
-      {{- include "ottla.volumes" "broker" | nindent 6 }}
+      {{- include "ottla.volumes" (list "broker" $values) | nindent 6 }}
   {{- include "ottla.storage" $values | nindent 2 }}

@@ -32,12 +32,13 @@ spec:
     matchLabels: {{- include "ottla.labels" "console" | nindent 6 }}
   template:
     metadata:
-      labels: {{- include "ottla.labels" "console" | nindent 8 }}
-      annotations:
-        checksum/config: {{ include "ottla.console.properties" . | sha256sum }}
+      labels: {{- include "ottla.podLabels" (list "console" $values) | nindent 8 }}
+      {{- $checksums := dict "checksum/config" (include "ottla.console.properties" . | sha256sum) }}
+      annotations: {{- include "ottla.podAnnotations" (list $checksums $values) | nindent 8 }}
     spec:
       automountServiceAccountToken: false
       {{- include "ottla.pod" . | nindent 6 }}
+      {{- with include "ottla.scheduling" $values }}{{ trim . | nindent 6 }}{{ end }}
       containers:
         - name: console
           args:
@@ -61,8 +62,7 @@ spec:
           readinessProbe:
             httpGet: {path: /health, port: https, scheme: HTTPS}
             timeoutSeconds: 5
-          volumeMounts:
-            - {name: config, mountPath: /etc/ottla, readOnly: true}
+          {{- include "ottla.mounts" (list "console" $values) | nindent 10 }}
           {{- include "ottla.container" (list . $values) | nindent 10 }}
-      {{- include "ottla.volumes" "console" | nindent 6 }}
+      {{- include "ottla.volumes" (list "console" $values) | nindent 6 }}
 {{- end }}

@@ -12,6 +12,7 @@ data:
   {{- range until (int $values.replicas) }}
   coordinator-{{ . }}.properties: | {{- include "ottla.coordinator.properties" (list $ .) | nindent 4 }}
   {{- end }}
+  min-nodes: {{ include "ottla.minNodes" (list . "coordinator" $values) | quote }}
 ---
 apiVersion: v1
 kind: Service
@@ -41,15 +42,15 @@ spec:
     matchLabels: {{- include "ottla.labels" "coordinator" | nindent 6 }}
   template:
     metadata:
-      labels: {{- include "ottla.labels" "coordinator" | nindent 8 }}
-      annotations:
-        # Restarts the pods when their configuration changes.
-        checksum/config: {{ include "ottla.coordinator.properties" (list . 0) | sha256sum }}
+      labels: {{- include "ottla.podLabels" (list "coordinator" $values) | nindent 8 }}
+      # The checksum restarts the pods when their configuration changes.
+      {{- $checksums := dict "checksum/config" (include "ottla.coordinator.properties" (list . 0) | sha256sum) }}
+      annotations: {{- include "ottla.podAnnotations" (list $checksums $values) | nindent 8 }}
     spec:
       terminationGracePeriodSeconds: 60
       automountServiceAccountToken: false
       {{- include "ottla.pod" . | nindent 6 }}
-      {{- include "ottla.placement" (list "coordinator" $values) | nindent 6 }}
+      {{- include "ottla.placement" (list . "coordinator" $values) | nindent 6 }}
       containers:
         - name: coordinator
           args: ["coordinator", "serve", "--config", "/etc/ottla/$(POD).properties"]
@@ -58,11 +59,11 @@ spec:
             - {name: peer, containerPort: 2888}
             - {name: http, containerPort: 9181}
           # Recovery after a crash may take long.
-          startupProbe:
-            httpGet: {path: /health, port: http}
-            periodSeconds: 5
-            failureThreshold: 720
-          {{- include "ottla.server" . | nindent 10 }}
+          {{- include "ottla.health" 720 | nindent 10 }}
+          readinessProbe:
+            httpGet: {path: /ready, port: http}
+            timeoutSeconds: 5
+          {{- include "ottla.mounts" (list "coordinator" $values) | nindent 10 }}
           {{- include "ottla.container" (list . $values) | nindent 10 }}
-      {{- include "ottla.volumes" "coordinator" | nindent 6 }}
+      {{- include "ottla.volumes" (list "coordinator" $values) | nindent 6 }}
   {{- include "ottla.storage" $values | nindent 2 }}

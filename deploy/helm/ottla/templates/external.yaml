@@ -13,8 +13,10 @@ apiVersion: v1
 kind: Service
 metadata:
   name: broker-{{ . }}-external
-  {{- $name := dict "external-dns.alpha.kubernetes.io/hostname" (printf "broker-%d.%s" . $values.domain) }}
-  annotations: {{- merge $name $values.annotations | toYaml | nindent 4 }}
+  {{- /* ExternalDNS reads the first from version 0.22 on, and the second before. */}}
+  {{- $host := printf "broker-%d.%s" . $values.domain }}
+  {{- $names := dict "external-dns.kubernetes.io/hostname" $host "external-dns.alpha.kubernetes.io/hostname" $host }}
+  annotations: {{- merge $names $values.annotations | toYaml | nindent 4 }}
 spec:
   type: {{ $values.type }}
   externalTrafficPolicy: {{ $values.trafficPolicy | default "Cluster" }}

@@ -1,0 +1,124 @@
+"""A whole Kubernetes cluster: the control plane and CoreDNS as processes, and each node in a virtual machine.
+
+A kubelet changes the kernel's settings, so it runs only in such a machine. QEMU emulates the processor, which needs no KVM.
+The caller must be in network and mount namespaces of its own, from which it then reaches the pods by their names.
+"""
+
+import json
+import os
+import shutil
+from pathlib import Path
+from typing import Any
+
+from kubernetes import WORK, attempt, run, start, start_api_server
+from servers import Failed, until
+
+ADDRESS = "10.0.0.1"
+# Emulation slows everything down.
+TIMEOUT_S = 900
+# A minimal Debian with a kernel, containerd and QEMU.
+ROOT = Path(os.environ["NODE_ROOT"])
+# node-init creates them.
+VOLUMES = [f"/volumes/{number}" for number in range(1, 7)]
+
+Json = dict[str, Any]
+
+
+def get(*words: str) -> Json:
+    found: Json = json.loads(run("kubectl", "get", "-o", "json", *words))
+    return found
+
+
+def is_ready(pod_or_node: Json) -> bool:
+    conditions = pod_or_node["status"].get("conditions", [])
+    is_deleted = "deletionTimestamp" in pod_or_node["metadata"]
+    return not is_deleted and any(each["type"] == "Ready" and each["status"] == "True" for each in conditions)
+
+
+def create(kind: str, name: str, version: str = "v1", annotations: dict[str, str] | None = None, **fields: object) -> None:
+    metadata = {"name": name, "annotations": annotations or {}}
+    run("kubectl", "create", "-f", "-", stdin=json.dumps({"apiVersion": version, "kind": kind, "metadata": metadata, **fields}))
+
+
+def start_control_plane() -> None:
+    run("ip", "link", "set", "lo", "up")
+    run("ip", "link", "add", "nodes", "up", "type", "bridge")
+    run("ip", "address", "add", f"{ADDRESS}/24", "dev", "nodes")
+    # These belong to the caller's network namespace.
+    for setting, value in [("ip_forward", 1), ("conf/all/send_redirects", 0), ("conf/nodes/send_redirects", 0)]:
+        Path(f"/proc/sys/net/ipv4/{setting}").write_text(str(value))
+    start_api_server(ADDRESS)
+    config = WORK / "kubeconfig"
+    config.write_text(run("kubectl", "config", "view", "--raw", "--flatten"))
+    flags = [f"--kubeconfig={config}", "--leader-elect=false", "--secure-port=0"]
+    start("kube-controller-manager", ["kube-controller-manager", *flags])
+    start("kube-scheduler", ["kube-scheduler", *flags])
+    (WORK / "Corefile").write_text(f".:53 {{\nkubernetes cluster.local {{\nkubeconfig {config} test\n}}\n}}\n")
+    start("coredns", ["coredns"])
+    (WORK / "resolv.conf").write_text(f"nameserver {ADDRESS}\nsearch cluster.local\noptions ndots:5\n")
+    run("mount", "--bind", WORK / "resolv.conf", "/etc/resolv.conf")
+    default = {"storageclass.kubernetes.io/is-default-class": "true"}
+    provisioner, mode = "kubernetes.io/no-provisioner", "WaitForFirstConsumer"
+    create("StorageClass", "local", "storage.k8s.io/v1", default, provisioner=provisioner, volumeBindingMode=mode)
+
+
+def make_disk(images: Path) -> None:
+    """Writes the disk from which all nodes start, and prepares ROOT for QEMU."""
+    tree, kubelet = WORK / "disk", shutil.which("kubelet")
+    assert kubelet is not None
+    run("cp", "-a", ROOT, tree)
+    for source, target in [
+        (kubelet, "usr/local/bin/kubelet"),
+        (Path(__file__).with_name("node-init"), "node-init"),
+        (WORK / "kubeconfig", "etc/kubeconfig"),
+        (images, "images.tar"),
+    ]:
+        shutil.copy(source, tree / target)
+    run("mke2fs", "-q", "-t", "ext4", "-d", tree, WORK / "disk.img", "16G")
+    shutil.rmtree(tree)
+    for source, target in [("/dev", "dev"), ("/proc", "proc"), (WORK, "var/tmp")]:
+        run("mount", "--rbind", source, ROOT / target)
+
+
+class Node:
+    def __init__(self, number: int) -> None:
+        self.name = f"node-{number}"
+        run("ip", "tuntap", "add", self.name, "mode", "tap")
+        run("ip", "link", "set", self.name, "up", "master", "nodes")
+        run("ip", "route", "add", f"10.1.{number}.0/24", "via", f"10.0.0.1{number}")
+        run("cp", "--sparse=always", WORK / "disk.img", WORK / f"{self.name}.img")
+        options = {
+            "-accel": "tcg",
+            "-cpu": "Westmere",
+            "-m": "4G",
+            "-display": "none",
+            "-serial": "file:/dev/stdout",
+            "-kernel": "/vmlinuz",
+            "-initrd": "/initrd.img",
+            "-append": f"root=/dev/vda rw init=/node-init node={number} console=ttyS0 net.ifnames=0 mitigations=off quiet",
+            # The guest's flushes need not reach the disk: what it has written outlives QEMU anyway.
+            "-drive": f"file=/var/tmp/{self.name}.img,format=raw,if=virtio,cache=unsafe",
+            "-nic": f"tap,ifname={self.name},script=no,downscript=no,model=virtio-net-pci,mac=52:54:00:00:00:0{number}",
+            "-device": "virtio-rng-pci",
+        }
+        flags = [word for pair in options.items() for word in pair]
+        self.machine = start(self.name, ["chroot", ROOT, "qemu-system-x86_64", "-nodefaults", *flags])
+        here = {"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "In", "values": [self.name]}]}
+        for path in VOLUMES:
+            spec = {
+                "storageClassName": "local",
+                "capacity": {"storage": "100Gi"},
+                "accessModes": ["ReadWriteOnce"],
+                "local": {"path": path},
+                "nodeAffinity": {"required": {"nodeSelectorTerms": [here]}},
+            }
+            create("PersistentVolume", f"{self.name}-{Path(path).name}", spec=spec)
+
+    def is_ready(self) -> bool:
+        if not self.machine.runs():
+            raise Failed(f"{self.name} has exited")
+        result = attempt("kubectl", "get", "-o", "json", "node", self.name)
+        return result.returncode == 0 and is_ready(json.loads(result.stdout))
+
+    def until_ready(self) -> None:
+        until(self.is_ready, f"{self.name} is ready", TIMEOUT_S, pause_s=3)
