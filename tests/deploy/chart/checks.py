@@ -19,7 +19,7 @@ POD_VALUES = {
     "podLabels": {"team": "shop"}, "podAnnotations": {"note": "a: b"}, "priorityClassName": "high",
     "nodeSelector": {"disk": "ssd"}, "tolerations": [{"operator": "Exists"}],
     "affinity": {"nodeAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": [{"weight": 1, "preference": {}}]}},
-    "extraVolumes": [{"name": "keytab", "projected": {"sources": []}}], "extraVolumeMounts": [{"name": "keytab", "mountPath": "/keytab"}],
+    "extraVolumes": [{"name": "keytab", "projected": {"sources": [{"secret": {"name": "ottla-metrics"}}]}}], "extraVolumeMounts": [{"name": "keytab", "mountPath": "/keytab"}],
 }
 passed = 0
 

@@ -48,7 +48,8 @@ def start_api_server(address="127.0.0.1"):
     server = start("kube-apiserver", [
         "kube-apiserver", "--etcd-servers=http://127.0.0.1:2379", "--bind-address=0.0.0.0", f"--advertise-address={address}",
         "--endpoint-reconciler-type=none", "--cert-dir=certs", "--token-auth-file=tokens", "--service-account-issuer=local",
-        "--service-account-key-file=accounts.key", "--service-account-signing-key-file=accounts.key"])
+        "--service-account-key-file=accounts.key", "--service-account-signing-key-file=accounts.key",
+        "--kubelet-preferred-address-types=InternalIP"])
     server.until_it_listens(6443)
     run("kubectl", "config", "set-cluster", "test", f"--server=https://{address}:6443",
         f"--certificate-authority={WORK}/certs/apiserver.crt")

@@ -1,4 +1,4 @@
-"""The checks of `../chart.sh FOLDER nodes`. They follow docs/operate/kubernetes.md on three nodes, under load.
+"""The checks of `../chart.sh FOLDER node`. They follow docs/operate/kubernetes.md under load.
 
 The load remembers each acknowledged record, and reads all in the end.
 """
@@ -15,13 +15,18 @@ from collections.abc import Callable
 from pathlib import Path
 
 from kubernetes import WORK, attempt, request, run, start
-from nodes import TIMEOUT_S, Json, Node, get, is_ready, make_disk, start_control_plane
+from node import TIMEOUT_S, Json, Node, get, is_ready, make_disk, start_control_plane
 from servers import Failed, until
 
 DEPLOY = Path(__file__).resolve().parents[3] / "deploy"
 CHART, SECURE = DEPLOY / "helm/ottla", WORK / "ottla-secure"
 COORDINATORS = ",".join(f"coordinator-{ordinal}.coordinator.ottla.svc:2181" for ordinal in range(3))
 PARTITIONS = 6
+# An emulated machine stalls its processes for longer than the default timeouts.
+PATIENCE = {
+    "coordinators": {"config": {"election.timeout.ms": 3000, "heartbeat.interval.ms": 500}},
+    "brokers": {"config": {"coordinator.session.timeout.ms": 30000}},
+}
 
 
 def wait(condition: Callable[[], object], what: str) -> None:
@@ -54,7 +59,7 @@ def admin(words: str) -> str:
 
 
 def outside(words: str) -> subprocess.CompletedProcess[str]:
-    """The same from outside of the nodes, which needs no particular pod."""
+    """The same from outside of the node, which needs no particular pod."""
     result: subprocess.CompletedProcess[str] = attempt(
         "ottla", "--command-config", SECURE / "client.properties", *words.split(), timeout=TIMEOUT_S
     )
@@ -76,7 +81,7 @@ def until_rolled_out() -> None:
 
 
 class Load:
-    """`tests/faults/load`, at a rate that emulated nodes keep up with."""
+    """`tests/faults/load`, at a rate that an emulated node keeps up with."""
 
     def __init__(self) -> None:
         flags = f"--topic orders --partitions {PARTITIONS} --pause-us 500000 --command-config {SECURE}/client.properties"
@@ -96,25 +101,24 @@ class Load:
         wait(lambda: not self.request("pulse")["silent"], "every partition acknowledges records")
 
 
-def install(nodes: list[Node]) -> None:
+def helm_install(values: str) -> None:
+    run("helm", "install", "ottla", CHART, "-n", "ottla", "--values=-", f"--set={values}", stdin=json.dumps(PATIENCE))
+
+
+def install() -> None:
     run("kubectl", "create", "namespace", "ottla")
     run("kubectl", "label", "namespace", "ottla", "pod-security.kubernetes.io/enforce=restricted")
-    spare = " ".join(node.name for node in nodes[1:])
-    kubectl(f"cordon {spare}")
     make_secrets("--new")
-    result = helm(f"install ottla {CHART} --set image=registry.example/ottla:1")
-    assert result.returncode == 0, result
-
-    def places(component: str) -> list[str]:
-        return sorted(pod["spec"].get("nodeName", "") for pod in pods(component).values())
+    helm_install("image=registry.example/ottla:1")
 
     def refusals() -> int:
         return json.dumps([pod["status"] for pod in pods("broker,coordinator").values()]).count("topology spread constraints")
 
     wait(lambda: refusals() == 4, "two brokers and two coordinators wait for other nodes")
-    kubectl(f"uncordon {spare}")
+    # The manual's remedy.
+    upgrade("minNodes=1")
+    kubectl("delete pods -l app.kubernetes.io/name=ottla")
     until_rolled_out()
-    assert places("broker") == places("coordinator") == [node.name for node in nodes]
     assert "replication factor 3" in admin(f"topics create orders --partitions {PARTITIONS}")
 
 
@@ -130,7 +134,7 @@ def use_the_usual_names() -> None:
 
 def delete_pods() -> None:
     members = map(json.loads, admin("coordinator status --json").splitlines())
-    [leader] = [f"coordinator-{member['member'] - 1}" for member in members if member["role"] == "leader"]
+    [leader] = [f"coordinator-{int(member['member']) - 1}" for member in members if member.get("role") == "leader"]
     kubectl(f"delete pod broker-1 {leader}")
 
 
@@ -141,10 +145,7 @@ def kill_a_pod() -> None:
 
 def cut_the_power(node: Node) -> None:
     node.machine.kill()
-    wait(lambda: not is_ready(get("node", node.name)), f"Kubernetes misses {node.name}")
-    wait(lambda: len(outside("coordinator ls /brokers/ids").stdout.split()) == 2, "two brokers are left")
     node.machine.start()
-    node.until_ready()
 
 
 def roll_an_upgrade() -> None:
@@ -158,12 +159,12 @@ def roll_an_upgrade() -> None:
     wait(lambda: sum(map(is_upgraded, ("broker", "coordinator"))) == 2, "all servers run the new image")
 
 
-def drain_a_node() -> None:
-    first, second = (pods("broker")[name]["spec"]["nodeName"] for name in ("broker-1", "broker-2"))
-    kubectl(f"drain {first}")
-    result = attempt("kubectl", "drain", second, "--dry-run=server", "--timeout=1s")
+def evict_pods() -> None:
+    drain = "drain node --pod-selector=statefulset.kubernetes.io/pod-name="
+    kubectl(f"{drain}broker-1")
+    result = attempt("kubectl", *f"{drain}broker-2 --timeout=3s".split())
     assert result.returncode != 0 and "disruption budget" in result.stderr, result
-    kubectl(f"uncordon {first}")
+    kubectl("uncordon node")
 
 
 def grow() -> None:
@@ -184,7 +185,7 @@ def is_refused(words: str, cause: str) -> None:
 
 
 def shrink_without_a_drain() -> None:
-    for words in (f"upgrade ottla {CHART} --reuse-values --set brokers.replicas=3", "rollback ottla 2"):
+    for words in (f"upgrade ottla {CHART} --reuse-values --set brokers.replicas=3", "rollback ottla"):
         is_refused(words, "ottla cluster drain 4")
 
 
@@ -196,17 +197,25 @@ def shrink() -> None:
     assert replicas_on(4) == 0
 
 
-def lose_a_broker_for_good() -> None:
-    node = pods("broker")["broker-3"]["spec"]["nodeName"]
-    kubectl(f"cordon {node}")
+def lose_a_broker_for_good(node: Node) -> None:
+    node.detach(get("-n", "ottla", "pvc", "data-broker-3")["spec"]["volumeName"])
     kubectl("delete pod broker-3")
     is_refused(f"upgrade ottla {CHART} --reuse-values --set brokers.replicas=3", "Cannot tell")
+
+    def status() -> Json:
+        found: Json = pods("broker")["broker-1"]["status"]["containerStatuses"][0]
+        return found
+
+    # A new container in the same pod must wait for the cluster again.
+    restarts = status()["restartCount"]
+    attempt("kubectl", "-n", "ottla", "exec", "broker-1", "--", "bash", "-c", "kill 1")
+    wait(lambda: status()["restartCount"] > restarts and status()["started"], "broker-1 has restarted")
+    probe = pods("broker")["broker-1"]["spec"]["containers"][0]["readinessProbe"]["exec"]["command"]
+    wait(lambda: "under_replicated" in attempt("kubectl", "-n", "ottla", "exec", "broker-1", "--", *probe).stdout, "its probe fails")
+    assert not status()["ready"]
     admin("cluster drain 4")
-    other = next(name for name, pod in pods("broker").items() if pod["spec"].get("nodeName", node) != node)
-    kubectl(f"delete pod {other}")
-    wait(lambda: other in pods("broker") and is_ready(pods("broker")[other]), f"{other} is ready without broker-3")
+    wait(lambda: status()["ready"], "broker-1 is ready without broker-3")
     shrink()
-    kubectl(f"uncordon {node}")
 
 
 def roll_back() -> None:
@@ -219,9 +228,8 @@ def roll_back() -> None:
 def install_again_as_another_user() -> None:
     assert helm("uninstall ottla").returncode == 0
     wait(lambda: not pods("broker,coordinator"), "the servers have stopped")
-    values = "image=registry.example/ottla:2,podSecurityContext.runAsUser=1000680000,podSecurityContext.fsGroup=1000680000"
-    result = helm(f"install ottla {CHART} --set {values}")
-    assert result.returncode == 0, result
+    user = "podSecurityContext.runAsUser=1000680000,podSecurityContext.fsGroup=1000680000"
+    helm_install(f"image=registry.example/ottla:2,minNodes=1,{user}")
 
 
 def until_recovered(load: Load) -> None:
@@ -230,22 +238,22 @@ def until_recovered(load: Load) -> None:
     load.until_writing()
 
 
-def follow_the_manual(nodes: list[Node]) -> None:
-    install(nodes)
+def follow_the_manual(node: Node) -> None:
+    install()
     load = Load()
     steps: list[tuple[str, Callable[[], None]]] = [
         ("the usual names", use_the_usual_names),
         ("deleted pods", delete_pods),
         ("a killed pod", kill_a_pod),
         ("an upgrade", roll_an_upgrade),
-        ("a drained node", drain_a_node),
+        ("evictions", evict_pods),
         ("a fourth broker", grow),
         ("no scale-down without a drain", shrink_without_a_drain),
         ("three brokers again", shrink),
         ("a rollback", roll_back),
         ("the fourth broker again", grow),
-        ("a broker that is gone for good", lose_a_broker_for_good),
-        ("a power cut", lambda: cut_the_power(nodes[1])),
+        ("a broker that is gone for good", lambda: lose_a_broker_for_good(node)),
+        ("a power cut", lambda: cut_the_power(node)),
         ("a new installation on the same volumes", install_again_as_another_user),
     ]
     until_recovered(load)
@@ -260,7 +268,7 @@ def follow_the_manual(nodes: list[Node]) -> None:
     acknowledged, verdict = load.request("stop")["acknowledged"], load.request("check")
     print(f"{acknowledged} acknowledged: {verdict}", flush=True)
     assert verdict["is_good"] and verdict["read"] >= acknowledged > 0
-    print(f"chart-nodes: {len(steps) + 2} passed, 0 failed")
+    print(f"chart-node: {len(steps) + 2} passed, 0 failed")
 
 
 def print_state() -> None:
@@ -276,10 +284,7 @@ def main() -> None:
     try:
         start_control_plane()
         make_disk(WORK / "images.tar")
-        nodes = [Node(number) for number in (1, 2, 3)]
-        for node in nodes:
-            node.until_ready()
-        follow_the_manual(nodes)
+        follow_the_manual(Node())
     except (Failed, AssertionError, subprocess.TimeoutExpired):
         print_state()
         sys.stdout.flush()

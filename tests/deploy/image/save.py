@@ -1,4 +1,4 @@
-"""Saves the images for the nodes of `../chart/nodes.py` in the file that the argument names."""
+"""Saves the images for the node of `../chart/node.py` in the file that the argument names."""
 
 import sys
 

@@ -141,6 +141,7 @@ volumeMounts:
 startupProbe:
   httpGet: {path: /health, port: http}
   periodSeconds: 5
+  timeoutSeconds: 5
   failureThreshold: {{ . }}
 livenessProbe:
   httpGet: {path: /health, port: http}

@@ -1,4 +1,4 @@
-"""A whole Kubernetes cluster: the control plane and CoreDNS as processes, and each node in a virtual machine.
+"""A whole Kubernetes cluster: the control plane and CoreDNS as processes, and one node in a virtual machine.
 
 A kubelet changes the kernel's settings, so it runs only in such a machine. QEMU emulates the processor, which needs no KVM.
 The caller must be in network and mount namespaces of its own, from which it then reaches the pods by their names.
@@ -19,7 +19,9 @@ TIMEOUT_S = 900
 # A minimal Debian with a kernel, containerd and QEMU.
 ROOT = Path(os.environ["NODE_ROOT"])
 # node-init creates them.
-VOLUMES = [f"/volumes/{number}" for number in range(1, 7)]
+VOLUMES = [f"volume-{number}" for number in range(1, 8)]
+# QEMU translates a program again for each address at which it is loaded. The kernel passes the last two to Go's programs.
+FASTER = "norandmaps nokaslr mitigations=off init_on_alloc=0 audit=0 apparmor=0 nowatchdog GOGC=400 GODEBUG=asyncpreemptoff=1"
 
 Json = dict[str, Any]
 
@@ -42,11 +44,10 @@ def create(kind: str, name: str, version: str = "v1", annotations: dict[str, str
 
 def start_control_plane() -> None:
     run("ip", "link", "set", "lo", "up")
-    run("ip", "link", "add", "nodes", "up", "type", "bridge")
-    run("ip", "address", "add", f"{ADDRESS}/24", "dev", "nodes")
-    # These belong to the caller's network namespace.
-    for setting, value in [("ip_forward", 1), ("conf/all/send_redirects", 0), ("conf/nodes/send_redirects", 0)]:
-        Path(f"/proc/sys/net/ipv4/{setting}").write_text(str(value))
+    run("ip", "tuntap", "add", "node", "mode", "tap")
+    run("ip", "link", "set", "node", "up")
+    run("ip", "address", "add", f"{ADDRESS}/24", "dev", "node")
+    run("ip", "route", "add", "10.1.0.0/24", "via", "10.0.0.2")
     start_api_server(ADDRESS)
     config = WORK / "kubeconfig"
     config.write_text(run("kubectl", "config", "view", "--raw", "--flatten"))
@@ -63,7 +64,7 @@ def start_control_plane() -> None:
 
 
 def make_disk(images: Path) -> None:
-    """Writes the disk from which all nodes start, and prepares ROOT for QEMU."""
+    """Writes the node's disk, and prepares ROOT for QEMU."""
     tree, kubelet = WORK / "disk", shutil.which("kubelet")
     assert kubelet is not None
     run("cp", "-a", ROOT, tree)
@@ -81,44 +82,48 @@ def make_disk(images: Path) -> None:
 
 
 class Node:
-    def __init__(self, number: int) -> None:
-        self.name = f"node-{number}"
-        run("ip", "tuntap", "add", self.name, "mode", "tap")
-        run("ip", "link", "set", self.name, "up", "master", "nodes")
-        run("ip", "route", "add", f"10.1.{number}.0/24", "via", f"10.0.0.1{number}")
-        run("cp", "--sparse=always", WORK / "disk.img", WORK / f"{self.name}.img")
+    name = "node"
+
+    def __init__(self) -> None:
         options = {
             "-accel": "tcg",
             "-cpu": "Westmere",
-            "-m": "4G",
+            "-smp": "2",
+            "-m": "8G",
             "-display": "none",
             "-serial": "file:/dev/stdout",
             "-kernel": "/vmlinuz",
             "-initrd": "/initrd.img",
-            "-append": f"root=/dev/vda rw init=/node-init node={number} console=ttyS0 net.ifnames=0 mitigations=off quiet",
+            "-append": f"root=/dev/vda rw init=/node-init console=ttyS0 net.ifnames=0 quiet {FASTER}",
             # The guest's flushes need not reach the disk: what it has written outlives QEMU anyway.
-            "-drive": f"file=/var/tmp/{self.name}.img,format=raw,if=virtio,cache=unsafe",
-            "-nic": f"tap,ifname={self.name},script=no,downscript=no,model=virtio-net-pci,mac=52:54:00:00:00:0{number}",
+            "-drive": "file=/var/tmp/disk.img,format=raw,if=virtio,cache=unsafe",
+            "-nic": "tap,ifname=node,script=no,downscript=no,model=virtio-net-pci",
             "-device": "virtio-rng-pci",
         }
         flags = [word for pair in options.items() for word in pair]
         self.machine = start(self.name, ["chroot", ROOT, "qemu-system-x86_64", "-nodefaults", *flags])
-        here = {"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "In", "values": [self.name]}]}
-        for path in VOLUMES:
+        until(self.is_ready, "the node is ready", TIMEOUT_S, pause_s=3)
+        for volume in VOLUMES:
+            self.attach(volume)
+            is_attached = {"matchExpressions": [{"key": volume, "operator": "Exists"}]}
             spec = {
                 "storageClassName": "local",
                 "capacity": {"storage": "100Gi"},
                 "accessModes": ["ReadWriteOnce"],
-                "local": {"path": path},
-                "nodeAffinity": {"required": {"nodeSelectorTerms": [here]}},
+                "local": {"path": f"/{volume}"},
+                "nodeAffinity": {"required": {"nodeSelectorTerms": [is_attached]}},
             }
-            create("PersistentVolume", f"{self.name}-{Path(path).name}", spec=spec)
+            create("PersistentVolume", volume, spec=spec)
 
     def is_ready(self) -> bool:
         if not self.machine.runs():
-            raise Failed(f"{self.name} has exited")
+            raise Failed("the node's machine has exited")
         result = attempt("kubectl", "get", "-o", "json", "node", self.name)
         return result.returncode == 0 and is_ready(json.loads(result.stdout))
 
-    def until_ready(self) -> None:
-        until(self.is_ready, f"{self.name} is ready", TIMEOUT_S, pause_s=3)
+    def attach(self, volume: str) -> None:
+        run("kubectl", "label", "node", self.name, f"{volume}=")
+
+    def detach(self, volume: str) -> None:
+        """A new pod that claims this volume then stays pending."""
+        run("kubectl", "label", "node", self.name, f"{volume}-")
