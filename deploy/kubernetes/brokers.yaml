@@ -110,10 +110,12 @@ data:
     broker-2.broker
   in-sync: |
     set -u
+    leaving=()
     fail() { echo "$1" && exit 1; }
     get() { # HOST PATH
-        printf 'GET %s HTTP/1.1\r\nHost: %s\r\nAuthorization: Bearer %s\r\nConnection: close\r\n\r\n' "$2" "$1" "$token" |
-            timeout 10 bash -c 'exec 3<>"/dev/tcp/$0/9180" && cat >&3 && exec cat <&3' "$1" 2>/dev/null
+        local host=${1/%.broker/.broker.$NAMESPACE.svc}
+        printf 'GET %s HTTP/1.1\r\nHost: %s\r\nAuthorization: Bearer %s\r\nConnection: close\r\n\r\n' "$2" "$host" "$token" |
+            timeout 10 bash -c 'exec 3<>"/dev/tcp/$0/9180" && cat >&3 && exec cat <&3' "$host" 2>/dev/null
     }
     figures() { # HOST…
         for host; do
@@ -127,15 +129,18 @@ data:
         wait
     }
     check_partitions() { # HOST…
-        local host live under_replicated offline answered=0 most_live=1
+        local host live replicas under_replicated offline answered=0 most_live=1
         silent=()
-        while read -r host live _ under_replicated offline; do
+        while read -r host live replicas under_replicated offline; do
             [ -n "$live" ] || { silent+=("$host") && continue; }
+            if [ "$replicas" != 0 ] && [[ " ${leaving[*]} " = *" $host "* ]]; then
+                fail "${host%.broker} (broker ID $((${host//[^0-9]/} + 1))) still holds replicas ($replicas)"
+            fi
             [ "$under_replicated $offline" = "0 0" ] ||
                 fail "$host reports: under_replicated_partitions $under_replicated, offline_partitions $offline"
             answered=$((answered + 1)) most_live=$((live > most_live ? live : most_live))
         done < <(figures "$@")
-        [ ${#silent[@]} = 0 ] || [ "$answered" -ge "$most_live" ] || fail "no metrics from ${silent[*]}"
+        [ "$answered" -ge "$most_live" ] || fail "no metrics from ${silent[*]:-a broker that the chart does not list}"
     }
     require_in_sync() { # HOST…
         check_partitions "$@"
@@ -215,6 +220,7 @@ spec:
           startupProbe:
             httpGet: {path: /health, port: http}
             periodSeconds: 5
+            timeoutSeconds: 5
             failureThreshold: 1000000
           livenessProbe:
             httpGet: {path: /health, port: http}

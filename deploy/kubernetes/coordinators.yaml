@@ -147,6 +147,7 @@ spec:
           startupProbe:
             httpGet: {path: /health, port: http}
             periodSeconds: 5
+            timeoutSeconds: 5
             failureThreshold: 720
           livenessProbe:
             httpGet: {path: /health, port: http}

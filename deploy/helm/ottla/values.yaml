@@ -8,7 +8,7 @@ imagePullSecrets: []
 # Listen on [::] instead of 0.0.0.0. Only images up to 0.3.0 need that for pods with IPv6 addresses.
 ipv6: false
 # Brokers, and likewise coordinators, share a node only if there are this many nodes. Set 1 for a test on a single node. With 0, "helm install"
-# takes 3, an upgrade keeps the number, and "helm template" takes 1. Needs Kubernetes 1.28.
+# takes 3 for a cluster without volumes, an upgrade keeps the number, and otherwise it is 1. Needs Kubernetes 1.28.
 minNodes: 0
 # Whether the pods run as the user and fsGroup 10001. Set false where the platform assigns both, as OpenShift does.
 fixedUser: true

@@ -115,7 +115,9 @@ def install() -> None:
         return json.dumps([pod["status"] for pod in pods("broker,coordinator").values()]).count("topology spread constraints")
 
     wait(lambda: refusals() == 4, "two brokers and two coordinators wait for other nodes")
-    # The manual's remedy.
+    # Linux drops a signal to a container's first process that arrives before its handler, and a deletion then takes minutes.
+    logs = ("kubectl", "-n", "ottla", "logs")
+    wait(lambda: all(attempt(*logs, f"{kind}-0").stdout for kind in ("broker", "coordinator")), "the other two run")
     upgrade("minNodes=1")
     kubectl("delete pods -l app.kubernetes.io/name=ottla")
     until_rolled_out()
@@ -185,8 +187,9 @@ def is_refused(words: str, cause: str) -> None:
 
 
 def shrink_without_a_drain() -> None:
-    for words in (f"upgrade ottla {CHART} --reuse-values --set brokers.replicas=3", "rollback ottla"):
-        is_refused(words, "ottla cluster drain 4")
+    before_growth = json.loads(helm("history ottla -o json").stdout)[-2]["revision"]
+    for words in (f"upgrade ottla {CHART} --reuse-values --set brokers.replicas=3", f"rollback ottla {before_growth}"):
+        is_refused(words, "broker-3 (broker ID 4) still holds replicas")
 
 
 def shrink() -> None:
@@ -200,7 +203,7 @@ def shrink() -> None:
 def lose_a_broker_for_good(node: Node) -> None:
     node.detach(get("-n", "ottla", "pvc", "data-broker-3")["spec"]["volumeName"])
     kubectl("delete pod broker-3")
-    is_refused(f"upgrade ottla {CHART} --reuse-values --set brokers.replicas=3", "Cannot tell")
+    is_refused(f"upgrade ottla {CHART} --reuse-values --set brokers.replicas=3", "under_replicated_partitions")
 
     def status() -> Json:
         found: Json = pods("broker")["broker-1"]["status"]["containerStatuses"][0]

@@ -76,11 +76,15 @@ spec:
     matchLabels: {{- include "ottla.labels" . | nindent 6 }}
 {{- end }}
 
-{{/* Whether this is "helm install" of a new cluster: "true", or empty. "helm template" and Argo CD take every run for an installation, but
-they find no secret. Takes the root. */}}
+{{/* Whether lookups work: "true", or empty. They find nothing for "helm template" and Argo CD. Takes the root. */}}
+{{- define "ottla.seesCluster" -}}
+{{- $namespace := .Release.Namespace }}
+{{- if or (lookup "v1" "Secret" $namespace "ottla-broker") (lookup "v1" "ConfigMap" $namespace "kube-root-ca.crt") }}true{{ end }}
+{{- end }}
+
+{{/* Whether this is "helm install": "true", or empty. "helm template" and Argo CD take every run for one. Takes the root. */}}
 {{- define "ottla.isNew" -}}
-{{- $isRunning := lookup "v1" "ConfigMap" .Release.Namespace "ottla-broker" }}
-{{- if and .Release.IsInstall (not $isRunning) (lookup "v1" "Secret" .Release.Namespace "ottla-broker") }}true{{ end }}
+{{- if and .Release.IsInstall (not (lookup "v1" "ConfigMap" .Release.Namespace "ottla-broker")) }}{{ include "ottla.seesCluster" . }}{{ end }}
 {{- end }}
 
 {{/* Scripts in files/, joined and without their comments and empty lines. Takes a list: the root, and their names. */}}

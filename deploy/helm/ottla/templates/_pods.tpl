@@ -86,15 +86,17 @@ topologySpreadConstraints:
 {{- include "ottla.scheduling" (last .) }}
 {{- end }}
 
-{{/* Takes the same list. An upgrade keeps the number, since a higher one could leave a restarted pod without a node. */}}
+{{/* Takes the same list. Only a new cluster gets 3, since existing volumes may be bound to fewer nodes. */}}
 {{- define "ottla.minNodes" -}}
 {{- $root := first . }}
 {{- $minNodes := int $root.Values.minNodes }}
 {{- if and (gt $minNodes 1) (not (has "kubernetes.io/hostname" ((last .).spreadOver | default list))) }}
 {{- fail (printf "minNodes needs kubernetes.io/hostname in %ss.spreadOver" (index . 1)) }}
 {{- end }}
-{{- if and (not $minNodes) (include "ottla.isNew" $root) }}
-{{- $minNodes = 3 }}
+{{- $isOffered := semverCompare ">=1.28.0-0" $root.Capabilities.KubeVersion.Version }}
+{{- if and (gt $minNodes 1) (not $isOffered) }}{{ fail "minNodes needs Kubernetes 1.28" }}{{ end }}
+{{- if and (not $minNodes) $isOffered (include "ottla.isNew" $root) }}
+{{- $minNodes = lookup "v1" "PersistentVolumeClaim" $root.Release.Namespace "data-coordinator-0" | empty | ternary 3 1 }}
 {{- else if not $minNodes }}
 {{- $minNodes = lookup "v1" "ConfigMap" $root.Release.Namespace (print "ottla-" (index . 1)) | dig "data" "min-nodes" "1" }}
 {{- end }}

@@ -4,9 +4,10 @@ current brokers in the ConfigMap. A rollback runs the job of its target revision
 */}}
 {{- $values := .Values.brokers }}
 {{- $hosts := lookup "v1" "ConfigMap" .Release.Namespace "ottla-broker" | dig "data" "hosts" "" }}
-{{- /* "helm template" finds neither. Its output may go to kubectl, which would run the job at once. */}}
-{{- if or $hosts (lookup "v1" "Secret" .Release.Namespace "ottla-broker") }}
-{{- $shrinks := gt (len (splitList "\n" (trim $hosts))) (int $values.replicas) -}}
+{{- $pods := lookup "apps/v1" "StatefulSet" .Release.Namespace "broker" | dig "spec" "replicas" 0 }}
+{{- /* The output of "helm template" may go to kubectl, which would run the job at once. */}}
+{{- if or $hosts $pods (include "ottla.seesCluster" .) }}
+{{- $shrinks := gt (max $pods (len (splitList "\n" (trim $hosts)))) (int64 $values.replicas) -}}
 apiVersion: batch/v1
 kind: Job
 metadata:
@@ -23,11 +24,13 @@ spec:
   template:
     metadata:
       labels: {{- include "ottla.podLabels" (list "scale-down" $values) | nindent 8 }}
+      annotations: {{- include "ottla.podAnnotations" (list dict $values) | nindent 8 }}
     spec:
       restartPolicy: Never
       automountServiceAccountToken: false
       {{- include "ottla.pod" . | nindent 6 }}
-      {{- include "ottla.scheduling" (pick $values "nodeSelector" "tolerations") | trim | nindent 6 }}
+      {{- $affinity := pick ($values.affinity | default dict) "nodeAffinity" }}
+      {{- include "ottla.scheduling" (set (omit $values "affinity") "affinity" $affinity) | trim | nindent 6 }}
       containers:
         - name: check
           command:
@@ -41,5 +44,10 @@ spec:
           {{- $resources := dict "requests" (dict "cpu" "50m" "memory" "64Mi") "limits" (dict "cpu" "1" "memory" "256Mi") }}
           {{- include "ottla.mounts" (list "scale-down" dict) | nindent 10 }}
           {{- include "ottla.container" (list . (dict "resources" $resources)) | nindent 10 }}
-      {{- include "ottla.volumes" (list "broker" dict) | nindent 6 }}
+      volumes:
+        - name: config
+          projected:
+            sources:
+              - configMap: {name: ottla-broker, optional: true}
+              - secret: {name: ottla-broker, optional: true, items: [{key: broker.secrets, path: broker.secrets}]}
 {{- end }}
