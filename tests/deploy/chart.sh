@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Tests the Helm chart: its values, a real API server, and its pods as processes. With "node", it instead runs the image in a whole
 # Kubernetes cluster, whose node is an emulated machine; that also needs a Docker engine.
-# usage: chart.sh FOLDER [node]      FOLDER has `ottla`, and for "node" `replication-load`
+# usage: chart.sh FOLDER [node]      FOLDER has `ottla`
 # All servers run in a network namespace without a way out. Needs root, openssl, and Helm and Kubernetes' programs, which micromamba
 # installs into $SUITES_DIR if they are not on the PATH; exits with 77 without.
 set -euo pipefail
@@ -20,17 +20,17 @@ install_tools() { # FOLDER "PROGRAM…" PACKAGE…
 
 install_tools kubernetes "helm kubectl kube-apiserver kube-controller-manager kube-scheduler etcd" \
     kubernetes-helm=4.2.0 kubernetes-{server,client}=1.34.3 etcd=3.4.16
-environment=$(venv chart pyyaml)
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 script=checks.py root=''
 case ${2:-} in
-'') ;;
+'') environment=$(venv chart pyyaml) ;;
 node)
     install_tools kubernetes-node "kubelet coredns" kubernetes-node=1.34.3 coredns=1.8.4
     debian_packages e2fsprogs iproute2 kcat
     "$top/tests/deploy/image/run" save.py "$binaries" "$work/images.tar"
     root=$("$top/tests/deploy/minimal-root" linux-image-cloud-amd64,containerd,containernetworking-plugins,iproute2,iptables,qemu-system-x86)
+    environment=$(venv harness confluent-kafka kazoo)
     script=life_cycle.py
     ;;
 *) sed -n '4s/^# //p' "$0" >&2 && exit 2 ;;

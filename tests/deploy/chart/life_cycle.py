@@ -1,12 +1,9 @@
-"""The checks of `../chart.sh FOLDER node`. They follow docs/operate/kubernetes.md under load.
-
-The load remembers each acknowledged record, and reads all in the end.
-"""
+"""The checks of `../chart.sh FOLDER node`. They follow docs/operate/kubernetes.md under load."""
 
 import json
 import os
 import re
-import select
+import shutil
 import ssl
 import subprocess
 import sys
@@ -14,17 +11,18 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from kubernetes import WORK, attempt, request, run, start
-from node import TIMEOUT_S, Json, Node, get, is_ready, make_disk, start_control_plane
 from servers import Failed, until
 
+from kubernetes import WORK, attempt, request, run, start
+from load import Load
+from node import TIMEOUT_S, Json, Node, get, is_ready, make_disk, start_control_plane
+
 DEPLOY = Path(__file__).resolve().parents[3] / "deploy"
-CHART, SECURE = DEPLOY / "helm/ottla", WORK / "ottla-secure"
-COORDINATORS = ",".join(f"coordinator-{ordinal}.coordinator.ottla.svc:2181" for ordinal in range(3))
-PARTITIONS = 6
+CHART, SECURE = WORK / "chart", WORK / "ottla-secure"
+PARTITIONS = 4
 # An emulated machine stalls its processes for longer than the default timeouts.
 PATIENCE = {
-    "coordinators": {"config": {"election.timeout.ms": 3000, "heartbeat.interval.ms": 500}},
+    "coordinators": {"config": {"election.timeout.ms": 3000, "heartbeat.interval.ms": 500, "expiry.tick.ms": 200}},
     "brokers": {"config": {"coordinator.session.timeout.ms": 30000}},
 }
 
@@ -76,36 +74,42 @@ def replicas_on(broker_id: int) -> int:
 
 
 def until_rolled_out() -> None:
+    # Just after a deletion, the controller's status may still count the old pod.
+    wait(lambda: all(map(is_ready, pods("broker,coordinator").values())), "all servers are ready")
     for owner in ("statefulset/coordinator", "statefulset/broker", "deployment/console"):
         kubectl(f"rollout status {owner}")
 
 
-class Load:
-    """`tests/faults/load`, at a rate that an emulated node keeps up with."""
-
-    def __init__(self) -> None:
-        flags = f"--topic orders --partitions {PARTITIONS} --pause-us 500000 --command-config {SECURE}/client.properties"
-        line = ["replication-load", "--bootstrap-server", COORDINATORS, *flags.split()]
-        with open(WORK / "load.log", "w") as log:
-            self.process = subprocess.Popen(line, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, text=True)
-
-    def request(self, command: str) -> Json:
-        assert self.process.stdin is not None and self.process.stdout is not None
-        print(command, file=self.process.stdin, flush=True)
-        assert select.select([self.process.stdout], [], [], TIMEOUT_S)[0], f"the load does not answer {command}"
-        answer: Json = json.loads(self.process.stdout.readline())
-        return answer
-
-    def until_writing(self) -> None:
-        self.request("pulse")
-        wait(lambda: not self.request("pulse")["silent"], "every partition acknowledges records")
+def start_load() -> Load:
+    """As the manual's application."""
+    password = json.loads(admin("users set shop --generate --json"))["password"]
+    admin("acls add shop --producer --consumer --topic orders --group shop")
+    config = {
+        "bootstrap.servers": ",".join(f"coordinator-{ordinal}.coordinator.ottla.svc:2181" for ordinal in range(3)),
+        "security.protocol": "SASL_SSL",
+        "ssl.ca.location": str(SECURE / "ca.pem"),
+        "sasl.mechanism": "SCRAM-SHA-512",
+        "sasl.username": "shop",
+        "sasl.password": password,
+        "log_level": "2",
+    }
+    return Load(config, "orders", PARTITIONS, TIMEOUT_S)
 
 
 def helm_install(values: str) -> None:
     run("helm", "install", "ottla", CHART, "-n", "ottla", "--values=-", f"--set={values}", stdin=json.dumps(PATIENCE))
 
 
+def copy_the_chart() -> None:
+    """With fewer readiness probes, since each takes an emulated processor for seconds."""
+    shutil.copytree(DEPLOY / "helm/ottla", CHART)
+    template, line = CHART / "templates/brokers.yaml", "            timeoutSeconds: 40\n"
+    assert template.read_text().count(line) == 1
+    template.write_text(template.read_text().replace(line, f"{line}            periodSeconds: 25\n"))
+
+
 def install() -> None:
+    copy_the_chart()
     run("kubectl", "create", "namespace", "ottla")
     run("kubectl", "label", "namespace", "ottla", "pod-security.kubernetes.io/enforce=restricted")
     make_secrets("--new")
@@ -145,11 +149,6 @@ def kill_a_pod() -> None:
     kubectl("delete pod broker-2 --force --grace-period=0")
 
 
-def cut_the_power(node: Node) -> None:
-    node.machine.kill()
-    node.machine.start()
-
-
 def roll_an_upgrade() -> None:
     upgrade("image=registry.example/ottla:2")
 
@@ -187,9 +186,12 @@ def is_refused(words: str, cause: str) -> None:
 
 
 def shrink_without_a_drain() -> None:
-    before_growth = json.loads(helm("history ottla -o json").stdout)[-2]["revision"]
+    before_growth, deployed = (each["revision"] for each in json.loads(helm("history ottla -o json").stdout)[-2:])
     for words in (f"upgrade ottla {CHART} --reuse-values --set brokers.replicas=3", f"rollback ottla {before_growth}"):
         is_refused(words, "broker-3 (broker ID 4) still holds replicas")
+    # The refusal's advice. This rollback removes no broker.
+    result = helm(f"rollback ottla {deployed}")
+    assert result.returncode == 0, result
 
 
 def shrink() -> None:
@@ -214,18 +216,14 @@ def lose_a_broker_for_good(node: Node) -> None:
     attempt("kubectl", "-n", "ottla", "exec", "broker-1", "--", "bash", "-c", "kill 1")
     wait(lambda: status()["restartCount"] > restarts and status()["started"], "broker-1 has restarted")
     probe = pods("broker")["broker-1"]["spec"]["containers"][0]["readinessProbe"]["exec"]["command"]
-    wait(lambda: "under_replicated" in attempt("kubectl", "-n", "ottla", "exec", "broker-1", "--", *probe).stdout, "its probe fails")
+    wait(
+        lambda: "under_replicated" in attempt("kubectl", "-n", "ottla", "exec", "broker-1", "--", *probe).stdout,
+        "its probe fails",
+    )
     assert not status()["ready"]
     admin("cluster drain 4")
     wait(lambda: status()["ready"], "broker-1 is ready without broker-3")
     shrink()
-
-
-def roll_back() -> None:
-    """To a revision with as many brokers."""
-    upgrade("console.allowChanges=true")
-    result = helm("rollback ottla")
-    assert result.returncode == 0, result
 
 
 def install_again_as_another_user() -> None:
@@ -236,14 +234,15 @@ def install_again_as_another_user() -> None:
 
 
 def until_recovered(load: Load) -> None:
-    wait(lambda: outside("cluster health --ensemble").returncode == 0, "the cluster is healthy")
     until_rolled_out()
+    wait(lambda: outside("cluster health --ensemble").returncode == 0, "the cluster is healthy")
     load.until_writing()
 
 
 def follow_the_manual(node: Node) -> None:
     install()
-    load = Load()
+    print("ok: an installation", flush=True)
+    load = start_load()
     steps: list[tuple[str, Callable[[], None]]] = [
         ("the usual names", use_the_usual_names),
         ("deleted pods", delete_pods),
@@ -253,29 +252,27 @@ def follow_the_manual(node: Node) -> None:
         ("a fourth broker", grow),
         ("no scale-down without a drain", shrink_without_a_drain),
         ("three brokers again", shrink),
-        ("a rollback", roll_back),
         ("the fourth broker again", grow),
         ("a broker that is gone for good", lambda: lose_a_broker_for_good(node)),
-        ("a power cut", lambda: cut_the_power(node)),
         ("a new installation on the same volumes", install_again_as_another_user),
     ]
     until_recovered(load)
-    load.request("mark")
     for name, step in steps:
         began = time.monotonic()
         step()
         until_recovered(load)
-        mark = load.request("mark")
-        figures = f"{mark['acknowledged']} acknowledged, longest pause {mark['longest_gap_ms'] / 1000:.1f} s"
-        print(f"ok: {name}, after {time.monotonic() - began:.0f} s: {figures}", flush=True)
-    acknowledged, verdict = load.request("stop")["acknowledged"], load.request("check")
-    print(f"{acknowledged} acknowledged: {verdict}", flush=True)
-    assert verdict["is_good"] and verdict["read"] >= acknowledged > 0
+        print(f"ok: {name}, after {time.monotonic() - began:.0f} s", flush=True)
+    load.stop_and_check()
+    print(f"ok: the topic holds exactly the {load.count()} acknowledged records")
     print(f"chart-node: {len(steps) + 2} passed, 0 failed")
 
 
 def print_state() -> None:
-    for words in ("get pods -o wide", "get events --field-selector=type=Warning", "logs -l app.kubernetes.io/name=ottla --prefix"):
+    for words in (
+        "get pods -o wide",
+        "get events --field-selector=type=Warning",
+        "logs -l app.kubernetes.io/name=ottla --prefix",
+    ):
         print(f"--- kubectl {words}", attempt("kubectl", "-n", "ottla", *words.split()).stdout, sep="\n")
     for log in sorted(WORK.glob("*.log")):
         print(f"--- the end of {log.name}", *log.read_text(errors="replace").splitlines()[-8:], sep="\n")

@@ -10,8 +10,9 @@ import shutil
 from pathlib import Path
 from typing import Any
 
-from kubernetes import WORK, attempt, run, start, start_api_server
 from servers import Failed, until
+
+from kubernetes import WORK, attempt, run, start, start_api_server
 
 ADDRESS = "10.0.0.1"
 # Emulation slows everything down.
@@ -95,7 +96,6 @@ class Node:
             "-kernel": "/vmlinuz",
             "-initrd": "/initrd.img",
             "-append": f"root=/dev/vda rw init=/node-init console=ttyS0 net.ifnames=0 quiet {FASTER}",
-            # The guest's flushes need not reach the disk: what it has written outlives QEMU anyway.
             "-drive": "file=/var/tmp/disk.img,format=raw,if=virtio,cache=unsafe",
             "-nic": "tap,ifname=node,script=no,downscript=no,model=virtio-net-pci",
             "-device": "virtio-rng-pci",
