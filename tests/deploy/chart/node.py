@@ -70,7 +70,7 @@ def make_disk(images: Path) -> None:
     assert kubelet is not None
     run("cp", "-a", ROOT, tree)
     for source, target in [
-        (kubelet, "usr/local/bin/kubelet"),
+        (Path(kubelet), "usr/local/bin/kubelet"),
         (Path(__file__).with_name("node-init"), "node-init"),
         (WORK / "kubeconfig", "etc/kubeconfig"),
         (images, "images.tar"),
