@@ -11,6 +11,7 @@ from urllib.parse import urlencode
 
 import yaml
 from kubernetes import WORK, attempt, decoded, make_pods, objects, publish, request, run, start_api_server
+from scripts import script_checks
 from servers import Failed, until
 
 DEPLOY = Path(__file__).resolve().parents[3] / "deploy"
@@ -117,6 +118,8 @@ def check_templates():
     check("the stored values of 0.3 still work", default == render(
         {**dict.fromkeys(("minNodes", "fixedUser", "podSecurityContext")), "brokers": unset, "coordinators": unset, "console": unset}))
     check_pod_values()
+    result = attempt("helm", "template", CHART, "--kube-version=1.27.0", "--set=image=ottla,minNodes=3")
+    check("minNodes is refused where Kubernetes would drop it", "needs Kubernetes 1.28" in result.stderr, result)
     check("the values of a release without buckets still work", render({"bucket": None}) == default)
     monitored = render({"monitoring": {"prometheusOperator": True, "dashboards": True}})
     check("the rule has the alerts",
@@ -163,6 +166,30 @@ def check_upgrade_of_the_release():
     for values in ("--set=image=ottla,minNodes=2", "--set=image=ottla"):
         run("helm", "upgrade", "ottla", CHART, "-n", "released", values)
         check(f"{values} then demands two", min_nodes(objects("released")) == {2})
+    run("helm", "uninstall", "ottla", "-n", "released")
+    claim = {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "data-coordinator-0"},
+             "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "5Gi"}}}}
+    run("kubectl", "create", "-n", "released", "-f", "-", stdin=json.dumps(claim))
+    run("helm", "install", "ottla", CHART, "-n", "released", "--set=image=ottla")
+    check("an installation on existing volumes demands no nodes", min_nodes(objects("released")) == {None})
+
+
+def check_hook():
+    """No controller runs here, so the job would never end."""
+    run("kubectl", "create", "namespace", "early")
+    run("kubectl", "create", "configmap", "kube-root-ca.crt", "-n", "early")
+    run("helm", "install", "ottla", CHART, "-n", "early", "--set=image=ottla")
+    check("an installation before the secrets demands three nodes", min_nodes(objects("early")) == {3})
+
+    def events():
+        printed = run("helm", "upgrade", "ottla", CHART, "-n", "early", "--reuse-values", "--dry-run=server")
+        return re.findall(r"helm.sh/hook: (.*)", printed)
+
+    check("an upgrade that removes no broker runs no job", events() == ["pre-rollback"])
+    run("kubectl", "scale", "statefulset/broker", "-n", "early", "--replicas=4")
+    check("one that removes a broker does, even if the ConfigMap lacks it", events() == ["pre-rollback,pre-upgrade"])
+    printed = run("helm", "install", "ottla", CHART, "-n", "created", "--create-namespace", "--set=image=ottla")
+    check("an installation that creates its namespace says what it lacks", "cannot tell that this cluster is new" in printed, printed)
 
 
 def install():
@@ -178,11 +205,13 @@ def install():
     check("the folder of another namespace is refused", result.returncode != 0 and not result.stdout, result.stderr)
 
     check_upgrade_of_the_release()
+    check_hook()
     make_secrets("--new")
     check_authority_stays()
     run("helm", "install", "ottla", CHART, "-n", NAMESPACE, "--set=image=registry.example/ottla:1")
     make_secrets("--external-domain", "kafka.example", "--console-host", "console.example", "--cluster-domain", "k8s.example")
     # A renewal, which must keep those names.
+    make_secrets("--cluster-domain", "other.example")
     make_secrets()
     values = {"external": {"domain": "kafka.example", "sourceRanges": ["192.0.2.0/24"], "loadBalancerNodePorts": False,
                            "trafficPolicy": "Local"},
@@ -369,6 +398,8 @@ def main():
     run("ip", "link", "set", "lo", "up")
     try:
         endpoint = check_templates()
+        for case in script_checks():
+            check(*case)
         stored, single = install()
         check_ipv6(single)
         check_pods(stored, endpoint)
