@@ -241,7 +241,7 @@ spec:
                   fi
                   exec 3<>/dev/tcp/127.0.0.1/9180 || exit
                   printf 'GET /ready HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n' >&3
-                  read -r _ status _ <&3
+                  read -r -t 5 _ status _ <&3
                   [ "$status" = 200 ] || { echo "this broker is not ready" && exit 1; }
             timeoutSeconds: 40
           volumeMounts:

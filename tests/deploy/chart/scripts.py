@@ -44,7 +44,7 @@ def run_script(name: str, listed: int, brokers: list[list[str]]) -> subprocess.C
         hosts.write_text("".join(f"broker-{ordinal}.broker\n" for ordinal in range(listed)))
     arguments = (secrets, hosts, 3) if name == "drained" else (secrets, "127.0.2.1", hosts)
     script = (FILES / "brokers.sh").read_text() + (FILES / name).read_text()
-    servers = [serve(ordinal, list(pages)) for ordinal, pages in enumerate(brokers)]
+    servers = [serve(ordinal, list(pages)) for ordinal, pages in enumerate(brokers) if pages]
     result: subprocess.CompletedProcess[str] = attempt(
         "bash", "-c", script, name, *arguments, env={**os.environ, "NAMESPACE": "mock"}
     )
@@ -56,7 +56,7 @@ def run_script(name: str, listed: int, brokers: list[list[str]]) -> subprocess.C
 
 def script_checks() -> Iterator[tuple[str, bool, object]]:
     """Yields the arguments of `check`."""
-    (WORK / "mock-names").write_text("".join(f"127.0.2.{n + 1} broker-{n}.broker.mock.svc\n" for n in range(4)))
+    (WORK / "mock-names").write_text("".join(f"127.0.2.{n + 1} broker-{n}.broker.mock.svc\n" for n in range(5)))
     run("mount", "--bind", WORK / "mock-names", "/etc/hosts")
     of_three, of_four, missing_one = ([[figures]] * 3 for figures in (page(3), page(4), page(3, under_replicated=2)))
     holds = "broker-3 (broker ID 4) still holds replicas (6)"
@@ -68,6 +68,7 @@ def script_checks() -> Iterator[tuple[str, bool, object]]:
         ("drained", "a broker with replicas stays", 4, [*of_four, [page(4)]], holds),
         ("drained", "it stays if it answers only the second time", 4, [*[[page(3), page(4)]] * 3, ["", page(4)]], holds),
         ("drained", "it stays if the ConfigMap no longer lists it", 3, [*of_four, [page(4)]], holds),
+        ("drained", "also behind one that is down", 3, [*of_four, [], [page(4)]], "broker-4 (broker ID 5) still holds"),
         ("drained", "a dead broker with replicas stays", 4, missing_one, "under_replicated_partitions 2"),
         ("drained", "a live broker without metrics stays", 4, of_four, "no metrics from broker-3"),
         ("drained", "no broker of a cluster that is down may go", 4, [], "no metrics from"),
