@@ -1,6 +1,5 @@
 """A librdkafka producer that remembers each acknowledged record. It is light enough for an emulated node."""
 
-import itertools
 import threading
 import time
 from typing import Any
@@ -8,7 +7,7 @@ from typing import Any
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Producer, TopicPartition
 from servers import until
 
-PAUSE_S = 0.5
+BATCH, PAUSE_S = 10, 1
 
 
 class Load:
@@ -23,13 +22,15 @@ class Load:
         self.writer.start()
 
     def write(self) -> None:
-        for number in itertools.count():
-            for partition in range(self.partitions):
-                for part in range(5):
-                    self.producer.produce(self.topic, f"{number}.{part}", partition=partition, on_delivery=self.note)
+        sent = [0] * self.partitions
+        while not self.stopping.wait(PAUSE_S):
             self.producer.poll(0)
-            if self.stopping.wait(PAUSE_S):
-                return
+            for partition, count in enumerate(sent):
+                # With a backlog for a slow broker, librdkafka polls without a pause, and takes a core from the node.
+                if count == len(self.acknowledged[partition]):
+                    sent[partition] += BATCH
+                    for number in range(count, count + BATCH):
+                        self.producer.produce(self.topic, str(number), partition=partition, on_delivery=self.note)
 
     def note(self, error: object, message: Any) -> None:
         if error is None:
@@ -41,7 +42,8 @@ class Load:
         return sum(map(len, self.acknowledged))
 
     def until_writing(self) -> None:
-        before = [len(records) for records in self.acknowledged]
+        # One batch of each partition may have been acknowledged before this call.
+        before = [len(records) + BATCH for records in self.acknowledged]
 
         def have_all_grown() -> bool:
             assert self.writer.is_alive() and not self.errors, self.errors[:3]
