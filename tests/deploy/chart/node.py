@@ -78,8 +78,8 @@ def make_disk(images: Path) -> None:
         shutil.copy(source, tree / target)
     run("mke2fs", "-q", "-t", "ext4", "-d", tree, WORK / "disk.img", "16G")
     shutil.rmtree(tree)
-    for source, target in [("/dev", "dev"), ("/proc", "proc"), (WORK, "var/tmp")]:
-        run("mount", "--rbind", source, ROOT / target)
+    for folder, target in [("/dev", "dev"), ("/proc", "proc"), (str(WORK), "var/tmp")]:
+        run("mount", "--rbind", folder, ROOT / target)
 
 
 class Node:
