@@ -64,9 +64,13 @@ pub(super) struct Journal {
     file_system: FileSystem,
     dir: PathBuf,
     volume: Option<Arc<Volume>>,
-    /// Held during a commit.
+    /// Not held while a commit is written: on a slow disk, each step of a retirement would wait for
+    /// an fsync.
     laps: Mutex<Laps>,
-    /// Held while laps are retired, or files created or removed. Taken before `laps`.
+    /// Held during a commit, and to end the current lap, which a commit may be writing to. Taken
+    /// before `laps`.
+    committing: Mutex<()>,
+    /// Held while laps are retired, or files created or removed. Taken before the other two.
     maintaining: Mutex<()>,
     /// Laps up to this number are retired.
     retired: AtomicU64,
@@ -84,6 +88,7 @@ impl Journal {
             dir: dir.to_owned(),
             volume,
             laps: Mutex::default(),
+            committing: Mutex::default(),
             maintaining: Mutex::default(),
             retired: AtomicU64::new(0),
             hurried: AtomicUsize::new(0),
@@ -109,6 +114,7 @@ impl Journal {
         segments: impl Iterator<Item = &'a JournaledSegment>,
         size_max: u64,
     ) -> CommitOutcome {
+        let _committing = self.committing.lock();
         let mut laps = self.laps.lock();
         let mut outcome = CommitOutcome::default();
         if laps.is_paused {
@@ -117,17 +123,23 @@ impl Journal {
         let room = self.room.load(Ordering::Relaxed);
         laps.file_bytes_max = whole_blocks((size_max / 2).min(room)).max(FILE_BYTES_MIN);
         let size = buffer.padded_size() as u64;
-        let written = self.lap_with_room(&mut laps, size).and_then(|lap| {
-            let Some(lap) = lap else { return Ok(false) };
+        let place = self.lap_with_room(&mut laps, size).map(|lap| {
+            let lap = lap?;
             segments.for_each(|journaled| lap.add_entry(journaled));
             outcome.lap = lap.id.number;
-            let (blocks, position) = (buffer.seal(lap.id), lap.position);
             lap.position += size;
+            Some((lap.id, lap.file.clone(), lap.position - size))
+        });
+        drop(laps);
+        let written = place.and_then(|place| {
+            let Some((id, file, position)) = place else { return Ok(false) };
+            let blocks = buffer.seal(id);
             let began = Instant::now();
-            lap.file.write(blocks, position)?;
+            file.write(blocks, position)?;
             self.speed.lock().note(FlushWay::Journal, size, began..Instant::now());
             Ok(true)
         });
+        let mut laps = self.laps.lock();
         match written {
             Ok(is_on_disk) => outcome.is_on_disk = is_on_disk,
             Err(error) => {
@@ -220,7 +232,7 @@ impl Journal {
     /// Limits the files by the free space of the volume. Returns whether one is far beyond that.
     pub(crate) fn update_room(&self) -> bool {
         let Ok((_, free)) = self.file_system.volume_bytes(&self.dir) else { return false };
-        // Not from `laps`, whose lock a commit holds for as long as a stalled disk takes.
+        // Not from `laps`, whose lock a commit holds while it grows a file on a stalled disk.
         let sizes = file::paths(&self.dir).map(|path| path.metadata().map_or(0, |it| it.len()));
         let room = free.saturating_add(sizes.iter().sum()) / FREE_SPACE_DIVISOR;
         let room = room.max(FILE_BYTES_MIN);
@@ -308,10 +320,15 @@ impl Journal {
     /// Retires the oldest lap, if its number is at most `last`. The caller holds
     /// `maintaining`. Commits continue meanwhile. Returns whether there was such a lap.
     fn retire_oldest(&self, last: u64) -> Result<bool, StorageError> {
+        // The current lap ends last, so that commits always have a file.
+        let is_current_due = |laps: &Laps| {
+            laps.ended.is_empty() && laps.current.is_some() && laps.last_number <= last
+        };
+        let must_end = is_current_due(&self.laps.lock());
         let lap = {
+            let committing = must_end.then(|| self.committing.lock());
             let mut laps = self.laps.lock();
-            // The current lap ends last, so that commits always have a file.
-            if laps.ended.is_empty() && laps.last_number <= last {
+            if committing.is_some() && is_current_due(&laps) {
                 laps.end_current();
             }
             let is_due = laps.ended.front().is_some_and(|lap| lap.id.number <= last);
@@ -321,7 +338,11 @@ impl Journal {
         // Tests must not depend on the speed of their disk.
         let (began, is_serial) = (Instant::now(), self.speed().is_serial() && !cfg!(test));
         let urgency = || match self.hurried.load(Ordering::Relaxed) {
-            0 => self.laps.lock().backlog().urgency(began.elapsed(), is_serial),
+            0 => {
+                // The next sync begins when a commit has ended.
+                let _committing = self.committing.lock();
+                self.laps.lock().backlog().urgency(began.elapsed(), is_serial)
+            }
             _ => Urgency::AllAtOnce,
         };
         if let Err(error) = retirement::sync_segments(&lap, self.volume.as_deref(), urgency) {
@@ -368,13 +389,14 @@ impl Journal {
     fn abandon(&self, file: &JournalFile, cause: &io::Error) -> Result<(), StorageError> {
         let removed = self.file_system.remove(file.path());
         let synced = removed.and_then(|()| self.file_system.sync_folder(&self.dir));
+        let committing = self.committing.lock();
         let mut laps = self.laps.lock();
         self.pause(&mut laps, cause);
         // Both files are created again once the other one has no commits either.
         laps.end_current();
         laps.files.clear();
         let spare = std::mem::take(&mut laps.spare);
-        drop(laps);
+        drop((laps, committing));
         spare.into_iter().for_each(|file| self.add_spare(file));
         synced.map_err(StorageError::io("remove", file.path()))
     }

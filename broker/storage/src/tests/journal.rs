@@ -524,6 +524,40 @@ fn a_checkpoint_syncs_single_segments_between_commits_and_a_truncation_all_at_on
 }
 
 #[test]
+fn an_ended_lap_is_retired_while_a_commit_waits_for_the_disk() {
+    /// Runs a job on another thread during the next sync of the journal, and waits for it.
+    #[derive(Default)]
+    struct DuringCommit(Mutex<Option<Box<dyn FnOnce() + Send>>>);
+    impl std::fmt::Debug for DuringCommit {
+        fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+            f.write_str("DuringCommit")
+        }
+    }
+    impl FaultHook for DuringCommit {
+        fn before(&self, operation: FileOperation, _path: &Path, _length: usize) -> Verdict {
+            let job = self.0.lock().take_if(|_| operation == FileOperation::SyncData);
+            if let Some(job) = job {
+                let thread = std::thread::spawn(job);
+                ottla_testing::until(|| thread.is_finished());
+            }
+            Verdict::Proceed
+        }
+    }
+    let (dir, hook) = (folder(), Arc::new(DuringCommit::default()));
+    let broker = Journaled::open(dir.path(), FileSystem::with_hook(hook.clone()));
+    (0..2).for_each(|partition| broker.create(partition));
+    broker.maintain();
+    // The first lap has room for four commits.
+    (0..4).for_each(|_| broker.write(0, NOW_MS));
+    broker.write(1, NOW_MS);
+    let log_dir = broker.manager.dirs()[0].clone();
+    *hook.0.lock() = Some(Box::new(move || log_dir.retire_journal_through(1).unwrap()));
+    broker.write(1, NOW_MS);
+    let synced = [0, 1].map(|partition| broker.log(partition).offsets().synced);
+    assert_eq!(synced, [broker.log(0).log_end_offset(), 0]);
+}
+
+#[test]
 fn commits_keep_a_file_while_a_checkpoint_retires_two_laps() {
     let (_dir, faults, broker) = start();
     (0..5).for_each(|_| broker.write(0, NOW_MS));
