@@ -111,7 +111,7 @@ use crate::network::reply::BoxFuture;
 use crate::network::request_queue::RequestQueue;
 use crate::network::{Close, ConnectionInfo, Dispatch, Reply};
 use crate::security::mechanism::LoginFailure;
-use crate::security::sessions::{CERTIFICATE, LoginAttempt, SharedSession};
+use crate::security::sessions::{CERTIFICATE, LoginAttempt, SECRET_REPLACED, SharedSession};
 use interception::{ClientRequest, Forced, Interceptor};
 use shared::charging::{QuotaUsage, working};
 use shared::context::{Context, Parts};
@@ -467,8 +467,9 @@ impl Dispatch for Handlers {
 
     fn closed(&self, connection: &ConnectionInfo, close: &Close) {
         self.parts.share.disconnected(connection);
-        // Idle connections time out in a healthy cluster.
-        if close.is_ordinary() || matches!(close, Close::TimedOut(_)) {
+        // In a healthy cluster, idle connections time out and secrets are rotated.
+        let is_rotation = matches!(close, Close::Refused(reason) if reason == SECRET_REPLACED);
+        if close.is_ordinary() || is_rotation || matches!(close, Close::TimedOut(_)) {
             return;
         }
         let unnamed = ClientName { principal: String::new(), ..connection.client_name(None) };

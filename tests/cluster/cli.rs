@@ -7,6 +7,7 @@ mod dev;
 mod group_kinds;
 mod import;
 mod operators;
+mod outcomes;
 mod profiles;
 mod readme;
 mod records;

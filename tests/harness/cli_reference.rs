@@ -12,8 +12,8 @@ const HEAD: &str = "\
 The output of `--help` for every command. `cargo dev docs` generates this page.
 
 `--bootstrap-server` and `--coordinators`, or the variables `OTTLA_BOOTSTRAP_SERVER` and
-`OTTLA_COORDINATORS`, set the addresses. With `--json`, commands print one JSON object per line. The
-exit code is 0 for success, 1 for a failure and 2 for invalid arguments.
+`OTTLA_COORDINATORS`, set the addresses. With `--json`, commands print [one JSON object per
+line](units.md#json). The exit code is 0 for success, 1 for a failure and 2 for invalid arguments.
 ";
 
 /// The heading of the options of all commands. The page lists them once, for `ottla` itself.

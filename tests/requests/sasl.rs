@@ -19,6 +19,8 @@ use ottla_common::kafka_client::{
 };
 use ottla_common::scram::ScramMechanism;
 use ottla_common::types::BrokerId;
+use ottla_diagnostics::report::HistoryQuery;
+use ottla_diagnostics::wire;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::api_versions::ApiVersionsRequest;
 use ottla_protocol::messages::create_topics::CreateTopicsRequest;
@@ -151,6 +153,13 @@ async fn a_new_inter_broker_secret_needs_no_restart_and_ends_the_old_one() {
     let request = produce(-1, vec![("t", 0, batch(&["x"], BatchOptions::default()))]);
     let response = leader.dispatch(9, &request).await.unwrap().await.unwrap();
     assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
+
+    // The closed connections are no trouble of a client, which `why` would report.
+    let asker = connect(&brokers, 1, login(SaslMechanism::Plain, "bob", "bob")).await.unwrap();
+    let query = HistoryQuery { troubled: true, ..HistoryQuery::default() };
+    let report = wire::report(&asker.send(&wire::request(&query)).await.unwrap()).unwrap();
+    let mut reasons = report.incidents.iter().map(|incident| &incident.what);
+    assert!(report.is_privileged && !reasons.any(|what| what.contains("secret was replaced")));
     brokers.stop().await;
 }
 

@@ -69,8 +69,9 @@ const OPERATIONS: Order = &[
     ("acls", &["error"]),
     ("bucket", &[]),
     ("scrub", &[]),
-    ("configs", &["error"]),
     ("history", &["error"]),
+    ("configs", &["history"]),
+    ("ineffective", &["configs"]),
     ("lost_records", &["error"]),
     ("producers", &["error"]),
     ("quotas", &["error"]),
@@ -98,7 +99,7 @@ const OPERATIONS: Order = &[
     ("replication_factor", &["balance"]),
     ("status", &["drain"]),
     ("health", &["bucket", "losses", "status"]),
-    ("why", &["bucket", "healing", "health", "lag", "mirror", "registry"]),
+    ("why", &["bucket", "healing", "health", "ineffective", "lag", "mirror", "registry"]),
 ];
 
 const COORDINATOR: Order = &[
@@ -235,6 +236,7 @@ const SHARE: Order = &[
 const CLI_RECORDS: Order = &[
     ("output", &[]),
     ("flag_values", &[]),
+    ("packed", &[]),
     ("threads", &[]),
     ("key_values", &["flag_values", "output"]),
     ("properties", &["profiles"]),
@@ -243,12 +245,13 @@ const CLI_RECORDS: Order = &[
     ("context", &["profiles", "properties", "waiting"]),
     ("registry", &["context"]),
     ("connect", &["context"]),
-    ("commands", &["context", "key_values", "registry", "threads"]),
+    ("commands", &["context", "key_values", "packed", "registry", "threads"]),
     ("kafka_tools", &["commands"]),
 ];
 
 const CLI: Order = &[
     ("acl_flags", &[]),
+    ("config_warnings", &[]),
     ("files", &[]),
     ("keyboard", &[]),
     ("offsets_file", &["files"]),
@@ -258,7 +261,15 @@ const CLI: Order = &[
     ("spec", &["acl_flags"]),
     (
         "commands",
-        &["acl_flags", "keyboard", "offsets_file", "partitions", "secrets", "size_limit", "spec"],
+        &[
+            "config_warnings",
+            "keyboard",
+            "offsets_file",
+            "partitions",
+            "secrets",
+            "size_limit",
+            "spec",
+        ],
     ),
     ("container", &["commands"]),
     ("kafka_tools", &["commands"]),

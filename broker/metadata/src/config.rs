@@ -49,7 +49,7 @@ pub use broker::{
     BrokerConfig, InitialCredential, InitialUser, KerberosConfig, MechanismKind, OauthConfig,
     SaslConfig, SaslListenerConfig, TokenConfig,
 };
-pub use keys::OffsetReset;
+pub use keys::{OffsetReset, unknown_key};
 pub use retention::{RETENTION_GROUPS, RETENTION_MIN_MS};
 pub use topic::TopicConfig;
 

@@ -22,6 +22,7 @@ use ottla_metadata::config::describe::{
 use ottla_metadata::config::retention::is_hold_or_floor;
 use ottla_metadata::config::{client_metrics, loggers};
 use ottla_protocol::ErrorCode;
+use ottla_protocol::additions::NO_EFFECT_MARK;
 use ottla_protocol::messages::describe_configs::request::DescribeConfigsResource;
 use ottla_protocol::messages::describe_configs::response::{
     DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
@@ -115,7 +116,10 @@ fn identity(asked: &DescribeConfigsResource) -> (i8, Option<i32>, KafkaString) {
 
 fn shown(request: &DescribeConfigsRequest, entry: ConfigEntry) -> DescribeConfigsResourceResult {
     let config_type = entry.type_code();
-    let documentation = entry.doc.unwrap_or_default();
+    let documentation = || match (entry.doc.unwrap_or_default(), entry.no_effect) {
+        (doc, Some(reason)) => format!("{doc}{NO_EFFECT_MARK}{reason}.").into(),
+        (doc, None) => doc.into(),
+    };
     let synonyms = entry.synonyms.into_iter().map(|synonym| DescribeConfigsSynonym {
         name: synonym.name.into(),
         value: synonym.value.map(Into::into),
@@ -130,7 +134,7 @@ fn shown(request: &DescribeConfigsRequest, entry: ConfigEntry) -> DescribeConfig
         is_sensitive: entry.sensitive,
         synonyms: if request.include_synonyms { synonyms.collect() } else { Vec::new() },
         config_type,
-        documentation: request.include_documentation.then(|| documentation.into()),
+        documentation: request.include_documentation.then(documentation),
         ..DescribeConfigsResourceResult::default()
     }
 }

@@ -30,6 +30,9 @@ const FAILED_PROOF_LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// The mechanism in the audit log for a client's certificate.
 pub(crate) const CERTIFICATE: &str = "SSL";
 
+/// Why another broker's connection was closed. That broker connects again with the new secret.
+pub(crate) const SECRET_REPLACED: &str = "the inter-broker secret was replaced";
+
 /// The login of one connection. Its task owns it, and [`Logins::review`] looks at it.
 pub(crate) type SharedSession = Arc<Mutex<LoginSession>>;
 
@@ -117,7 +120,7 @@ impl Logins {
             let current = image.inter_broker_secret.as_ref();
             let is_replaced = current.is_some_and(|current| *current != watched.login);
             if is_replaced {
-                connection.login.end("the inter-broker secret was replaced".to_owned());
+                connection.login.end(SECRET_REPLACED.to_owned());
             }
             !is_replaced
         });

@@ -416,8 +416,7 @@ impl Cluster {
         let attempts: Vec<_> = known.chain(slow).chain(bootstrap).collect();
         let mut attempts = attempts.into_iter();
         let mut under_way = FuturesUnordered::new();
-        let mut reason = "none is configured".to_owned();
-        let (mut tls_failure, mut stranger) = (None, None);
+        let (mut failures, mut tls_failure, mut stranger) = (Vec::new(), None, None);
         // A server that hangs must not block the attempts to reach the others.
         loop {
             let more = attempts.next();
@@ -439,14 +438,14 @@ impl Cluster {
                 // Only this server's certificate may be wrong.
                 Some(Some(Err(error @ ClientError::Tls { .. }))) => tls_failure = Some(error),
                 Some(Some(Err(error))) if self.is_replaced(&error) => stranger = Some(error),
-                Some(Some(Err(error))) => reason = error.to_string(),
+                Some(Some(Err(error))) => failures.push(error),
                 Some(None) if is_last => break,
                 Some(None) | None => {}
             }
         }
         // A TLS failure is final only on first contact. Later, another broker may come back.
         let tls_failure = tls_failure.filter(|_| metadata.brokers.is_empty());
-        Err(stranger.or(tls_failure).unwrap_or(ClientError::NoBootstrapServer { reason }))
+        Err(stranger.or(tls_failure).unwrap_or_else(|| ClientError::of_attempts(&failures)))
     }
 
     /// Whether `error` says that a bootstrap server now belongs to another cluster.

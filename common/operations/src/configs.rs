@@ -1,13 +1,16 @@
 //! Reads and changes the configs of a single resource.
 
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use ottla_common::acl::AclOperation;
 use ottla_common::kafka_client::ClientError;
-use ottla_protocol::error_code::ErrorCode;
+use ottla_common::types::BrokerId;
+use ottla_protocol::error_code::ErrorCode::{self, ClusterAuthorizationFailed};
+use ottla_protocol::messages::describe_cluster::DescribeClusterRequest;
 
+use crate::history::within;
 use ottla_client::admin::{Admin, ConfigChange, ConfigEntry, ConfigResource, ConfigSource};
-
-/// The config of a share group that names its dead-letter topic.
-pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
-const DEAD_LETTER_PREFIX: &str = "errors.deadletterqueue.topic.name.prefix";
 
 /// The configs of one resource.
 pub async fn describe(
@@ -37,19 +40,38 @@ pub async fn alter(
     results.into_iter().try_for_each(|(_, result)| result)
 }
 
-/// Brokers accept any name for a dead-letter topic, as Kafka does, and check its prefix only when
-/// they have a record for it. `None` also if this client may not describe a broker.
-pub async fn dead_letter_warning(admin: &Admin, topic: &str) -> Option<String> {
-    let broker = *admin.cluster().metadata().brokers.keys().next()?;
-    let entries = describe(admin, ConfigResource::broker(broker)).await.ok()?;
-    let prefix = entries.into_iter().find(|entry| entry.name == DEAD_LETTER_PREFIX)?.value?;
-    (!topic.is_empty() && !topic.starts_with(&prefix)).then(|| {
-        format!(
-            "the dead-letter topic {topic} will receive no records, because its name does not \
-             begin with {prefix:?}. Use {prefix}{topic}, or change the brokers' \
-             {DEAD_LETTER_PREFIX}"
-        )
-    })
+/// The configs of these brokers, with their documentation. Fails without asking if the user
+/// may not see them, since brokers would audit and report the denial.
+pub async fn of_brokers(
+    admin: &Admin,
+    brokers: &[BrokerId],
+    time_limit: Duration,
+) -> Result<Vec<(BrokerId, Result<Vec<ConfigEntry>, ClientError>)>, ClientError> {
+    let request = DescribeClusterRequest {
+        include_cluster_authorized_operations: true,
+        ..Default::default()
+    };
+    let cluster = within(time_limit, "DescribeCluster", admin.cluster().send_to_any(&request));
+    // Brokers without ACLs report all operations.
+    let allowed = cluster.await?.cluster_authorized_operations;
+    if allowed & (1 << AclOperation::DescribeConfigs.code()) == 0 {
+        let (subject, code) = ("the brokers' configs".to_owned(), ClusterAuthorizationFailed);
+        return Err(ClientError::Refused { subject, code, message: None });
+    }
+    let asked = brokers.iter().map(|id| documented(admin, ConfigResource::broker(*id), time_limit));
+    Ok(brokers.iter().copied().zip(join_all(asked).await).collect())
+}
+
+/// The configs of one resource, with their documentation.
+pub async fn documented(
+    admin: &Admin,
+    resource: ConfigResource,
+    time_limit: Duration,
+) -> Result<Vec<ConfigEntry>, ClientError> {
+    let resources = [resource];
+    let describing = admin.describe_documented_configs(&resources);
+    let mut results = within(time_limit, "DescribeConfigs", describing).await?;
+    results.pop().map_or(Ok(Vec::new()), |(_, entries)| entries)
 }
 
 /// Kafka's name for the source of a config.

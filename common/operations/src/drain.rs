@@ -34,6 +34,13 @@ pub async fn undo(admin: &Admin, broker: BrokerId) -> Result<MoveReply, Operatio
     Ok(reply)
 }
 
+/// Whether any log directory of a running broker is cordoned.
+pub async fn has_cordon(admin: &Admin, broker: BrokerId) -> Result<bool, ClientError> {
+    let entries = configs::describe(admin, ConfigResource::broker(broker)).await?;
+    let named = entries.into_iter().find(|entry| entry.name == CORDON);
+    Ok(named.and_then(|entry| entry.value).is_some_and(|dirs| !dirs.trim().is_empty()))
+}
+
 /// Removes the registration and the configs of a broker that is drained and stopped.
 pub async fn remove(
     admin: &Admin,

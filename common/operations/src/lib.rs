@@ -14,6 +14,7 @@ mod error;
 pub mod healing;
 pub mod health;
 mod history;
+pub mod ineffective;
 pub mod lag;
 pub mod losses;
 pub mod lost_records;

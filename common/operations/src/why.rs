@@ -24,6 +24,9 @@ use ottla_client::admin::Admin;
 /// The console asks for all that a page could show, so a denial there holds up no application.
 pub const CONSOLE_CLIENT_ID: &str = "ottla-console";
 
+/// The default client ID of `ottla`. It reads configs on its own to warn of them.
+pub const CLI_CLIENT_ID: &str = "ottla-cli";
+
 #[derive(Clone, Debug)]
 pub struct WhyOptions {
     /// For how long a record may wait for its group before that counts as lag. A transaction may

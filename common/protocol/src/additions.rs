@@ -11,6 +11,10 @@ use serde::de::DeserializeOwned;
 use super::messages::ApiKey;
 use super::wire::UnknownTaggedField;
 
+// DescribeConfigs response.
+/// In the documentation of a key that a broker accepts and ignores. The reason follows.
+pub const NO_EFFECT_MARK: &str = " It has no effect in Ottla: ";
+
 // ApiVersions response.
 /// The URL of the broker's schema registry.
 pub const REGISTRY_URL_TAG: u32 = 10_081;

@@ -1,8 +1,12 @@
 //! The errors of the Kafka client.
 
+use std::collections::BTreeSet;
+
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::record_batch::BatchError;
 use ottla_protocol::wire::WireError;
+
+use crate::quantities::some_of;
 
 /// An error of a client operation. It can be cloned, since a failed batch fails all records in it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -26,7 +30,7 @@ pub enum ClientError {
     NoToken { reason: String },
     #[error("invalid address {address:?}: expected host:port")]
     InvalidAddress { address: String },
-    #[error("cannot reach any bootstrap server; last error: {reason}")]
+    #[error("cannot reach any bootstrap server: {reason}")]
     NoBootstrapServer { reason: String },
     /// The connection failed before the response arrived. The broker may or may not have executed
     /// the request.
@@ -105,6 +109,29 @@ fn after_colon(message: &Option<String>) -> String {
 }
 
 impl ClientError {
+    /// Sums up the failed attempts to reach any server. Names every address that took no
+    /// connection, and then the last failure of another kind.
+    pub fn of_attempts(failures: &[Self]) -> Self {
+        const NAMED_MAX: usize = 5;
+        let (mut closed, mut other) = (BTreeSet::new(), None);
+        for failure in failures {
+            match failure {
+                Self::Connect { address, reason } => {
+                    closed.insert(format!("{address} ({reason})"));
+                }
+                _ => other = Some(failure),
+            }
+        }
+        let list = some_of(&Vec::from_iter(closed.iter().cloned()), NAMED_MAX);
+        let reason = match (closed.len(), other, failures.last()) {
+            (_, _, None) => "none is configured".to_owned(),
+            (0, _, Some(last)) | (1, None, Some(last)) => last.to_string(),
+            (_, None, _) => format!("cannot connect to {list}"),
+            (_, Some(other), _) => format!("cannot connect to {list}; {other}"),
+        };
+        Self::NoBootstrapServer { reason }
+    }
+
     /// Returns a `Refused` error for `subject`, unless `code` is `ErrorCode::None`.
     pub fn check(
         subject: impl FnOnce() -> String,

@@ -4,15 +4,19 @@ use std::io::Read;
 use std::path::Path;
 
 use anyhow::Context;
-use ottla_common::text::{decode, read_text};
+use ottla_cli_records::packed;
+use ottla_common::text::decode;
 use ottla_operations::reassignment::{Plan, PlanError};
 use serde::de::DeserializeOwned;
 
 use crate::output::misuse;
 
-/// Reads a text file of any encoding that [`read_text`] detects.
+/// Reads a text file of any encoding that [`decode`] detects.
 pub(crate) fn text(path: &Path) -> anyhow::Result<String> {
-    read_text(path).with_context(|| format!("cannot read {}", path.display()))
+    let name = path.display().to_string();
+    let bytes = std::fs::read(path).with_context(|| format!("cannot read {name}"))?;
+    packed::check(&name, &bytes)?;
+    Ok(decode(bytes))
 }
 
 /// Like [`text`], but `-` is standard input.
@@ -22,6 +26,7 @@ pub(crate) fn text_or_stdin(path: &Path) -> anyhow::Result<String> {
     }
     let mut bytes = Vec::new();
     std::io::stdin().read_to_end(&mut bytes).context("cannot read standard input")?;
+    packed::check("standard input", &bytes)?;
     Ok(decode(bytes))
 }
 

@@ -9,6 +9,7 @@
 
 mod acl_flags;
 mod commands;
+mod config_warnings;
 mod container;
 mod files;
 mod kafka_tools;

@@ -1,5 +1,5 @@
-//! Reads the CSV files with which groups are reset: as Kafka's tool exports them, and as
-//! spreadsheets save them. Every error names the file and the line.
+//! Reads the files with which groups are reset: CSV as Kafka's tool exports it and as spreadsheets
+//! save it, and the tables and JSON that commands print. Every error names the file and the line.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -9,12 +9,16 @@ use ottla_client::admin::Admin;
 use ottla_common::text::lines;
 use ottla_common::types::TopicPartition;
 use ottla_operations::lag::Offsets;
+use serde_json::{Map, Value};
 
 use crate::files;
-use crate::output::misuse;
+use crate::output::{misuse, printable};
 
 const SEPARATORS: [char; 4] = [',', ';', '\t', '|'];
 const FORM: &str = "expected topic,partition,offset or group,topic,partition,offset";
+
+/// Begins the line that may follow the table of `ottla groups reset`.
+pub(crate) const NO_CHANGE: &str = "Nothing was changed";
 
 pub(crate) struct OffsetsFile {
     name: String,
@@ -26,7 +30,8 @@ struct Row {
     line: usize,
     group: Option<String>,
     partition: TopicPartition,
-    offset: i64,
+    /// `None` if the group had no offset when the file was written.
+    offset: Option<i64>,
 }
 
 /// The positions of the fields in a row.
@@ -63,6 +68,14 @@ impl OffsetsFile {
         for Row { line, group: named, partition: name, offset } in &self.rows {
             let is_meant = named.as_deref().is_none_or(|named| named == group);
             if is_meant && only.is_none_or(|only| only.contains(name)) {
+                let Some(offset) = offset else {
+                    let place = format!("{} line {line}", self.name);
+                    eprintln!(
+                        "Warning: {place} has no offset, so {} stays as it is",
+                        printable(&name.to_string())
+                    );
+                    continue;
+                };
                 let topic = admin.cluster().topic(&name.topic).await;
                 let found = topic.and_then(|topic| topic.partition(name.partition).map(drop));
                 found.with_context(|| format!("{} line {line}", self.name))?;
@@ -83,8 +96,72 @@ impl OffsetsFile {
 }
 
 fn parse(text: &str) -> Result<Vec<Row>, String> {
+    let filled = || (1..).zip(lines(text)).filter(|(_, line)| !line.trim().is_empty());
+    let first = filled().next().map_or("", |(_, line)| line);
+    let is_table = !first.contains(SEPARATORS) && header(&words(first)).is_some();
+    let all = match serde_json::from_str::<Map<String, Value>>(first) {
+        Ok(_) => filled().map(|(line, text)| placed(line, json_row(line, text))).collect(),
+        Err(_) if is_table => table_rows(filled()),
+        Err(_) => csv_rows(text),
+    };
+    let (mut rows, mut seen) = (Vec::new(), BTreeMap::new());
+    for row in all? {
+        match seen.insert((row.group.clone(), row.partition.clone()), (row.line, row.offset)) {
+            Some((first, offset)) if offset != row.offset => {
+                let Row { line, partition: name, .. } = row;
+                return Err(format!("line {line}: {name} has another offset in line {first}"));
+            }
+            Some(_) => {}
+            None => rows.push(row),
+        }
+    }
+    Ok(rows)
+}
+
+fn placed(line: usize, row: Result<Row, String>) -> Result<Row, String> {
+    row.map_err(|why| format!("line {line}: {why}"))
+}
+
+fn words(line: &str) -> Vec<String> {
+    line.split_whitespace().map(str::to_owned).collect()
+}
+
+fn json_row(line: usize, text: &str) -> Result<Row, String> {
+    let expected = || "expected an object with topic, partition and offset".to_owned();
+    let object: Map<String, Value> = serde_json::from_str(text).map_err(|_| expected())?;
+    let field = |value: Value| match value {
+        Value::String(text) => text,
+        Value::Null => "-".to_owned(),
+        other => other.to_string(),
+    };
+    let (names, fields): (Vec<String>, Vec<String>) =
+        object.into_iter().map(|(name, value)| (name, field(value))).unzip();
+    row(line, &fields, header(&names).ok_or_else(expected)?)
+}
+
+/// Columns with spaces between them. Kafka's tool repeats the header for each group.
+fn table_rows<'a>(lines: impl Iterator<Item = (usize, &'a str)>) -> Result<Vec<Row>, String> {
+    let (mut rows, mut columns) = (Vec::new(), None);
+    for (line, text) in lines.filter(|(_, text)| !text.starts_with(NO_CHANGE)) {
+        let mut fields = words(text);
+        let (None, Some(columns)) = (header(&fields), columns) else {
+            columns = header(&fields);
+            continue;
+        };
+        // Only the names of groups and clients can have spaces, and clients come last.
+        if fields.len() > columns.count && columns.group.is_some() {
+            let why =
+                "the columns are ambiguous, since a name has spaces; use the output of --json";
+            return Err(format!("line {line}: {why}"));
+        }
+        fields.truncate(columns.count);
+        rows.push(placed(line, row(line, &fields, columns))?);
+    }
+    Ok(rows)
+}
+
+fn csv_rows(text: &str) -> Result<Vec<Row>, String> {
     let (mut rows, mut columns, mut separator) = (Vec::new(), None, None);
-    let mut seen = BTreeMap::new();
     for (line, text) in (1..).zip(lines(text)) {
         let content = text.trim_matches(|c: char| c.is_whitespace() || SEPARATORS.contains(&c));
         // Excel names its separator in a line of its own.
@@ -112,15 +189,7 @@ fn parse(text: &str) -> Result<Vec<Row>, String> {
             let topic = margin + usize::from(group.is_some());
             Columns { group, topic, partition: topic + 1, offset: topic + 2, count: topic + 3 }
         });
-        let row = row(line, &fields, columns).map_err(|why| format!("line {line}: {why}"))?;
-        match seen.insert((row.group.clone(), row.partition.clone()), (line, row.offset)) {
-            Some((first, offset)) if offset != row.offset => {
-                let name = row.partition;
-                return Err(format!("line {line}: {name} has another offset in line {first}"));
-            }
-            Some(_) => {}
-            None => rows.push(row),
-        }
+        rows.push(placed(line, row(line, &fields, columns))?);
     }
     Ok(rows)
 }
@@ -169,7 +238,10 @@ fn row(line: usize, fields: &[String], columns: Columns) -> Result<Row, String> 
         line,
         group: group.map(|at| fields[at].clone()),
         partition: TopicPartition::new(fields[topic].trim(), index),
-        offset: number(&fields[offset]).ok_or_else(|| invalid("offset", offset))?,
+        offset: match fields[offset].as_str() {
+            "-" => None,
+            text => Some(number(text).ok_or_else(|| invalid("offset", offset))?),
+        },
     })
 }
 
@@ -185,7 +257,8 @@ mod tests {
     use super::*;
 
     fn read(text: &str) -> Vec<String> {
-        let shown = |row: Row| format!("{:?} {} {}", row.group, row.partition, row.offset);
+        let shown =
+            |row: Row| format!("{:?} {} {}", row.group, row.partition, row.offset.unwrap_or(-1));
         parse(text).unwrap().into_iter().map(shown).collect()
     }
 
@@ -204,6 +277,21 @@ mod tests {
     }
 
     #[test]
+    fn the_output_of_commands_is_read() {
+        for text in [
+            "TOPIC  PARTITION  OFFSET  END  LAG  CLIENT\nt  0  5  9  4  a, b\nu  1  -  9  -  -\n",
+            "TOPIC PARTITION FROM TO\nt 0 1 5\nu 1 1 -\nNothing was changed; run it again\n",
+            "{\"topic\":\"t\",\"partition\":0,\"offset\":5,\"client\":\"a,b\"}\r\n\n\
+             {\"topic\":\"u\",\"partition\":1,\"offset\":null}",
+        ] {
+            assert_eq!(read(text), ["None t-0 5", "None u-1 -1"], "{text:?}");
+        }
+        let head = "GROUP TOPIC PARTITION CURRENT-OFFSET LOG-END-OFFSET LAG";
+        let of_kafka = format!("\n{head}\na t 0 5 9 4\n\n{head}\nb t 0 6 9 3\n");
+        assert_eq!(read(&of_kafka), ["Some(\"a\") t-0 5", "Some(\"b\") t-0 6"]);
+    }
+
+    #[test]
     fn a_group_may_have_any_name() {
         let text = "\"a,b;c\",t,1,5\n\"say \"\"so\"\"\",t,1,5\n\" spaced \",t,1,5\n#1,t,1,5";
         let groups = parse(text).unwrap().into_iter().filter_map(|row| row.group);
@@ -217,6 +305,8 @@ mod tests {
             ("t,0,5\nt,1,1,234\n", "line 2: expected topic,partition,offset"),
             ("t,0,5\n\nt,x,0\n", "line 3: the partition \"x\" is no whole number"),
             ("t;0;1.000\n", "line 1: the offset \"1.000\" is no whole number"),
+            ("{\"topic\":\"t\",\"partition\":0}", "line 1: expected an object with topic"),
+            ("GROUP TOPIC PARTITION OFFSET\nmy app 7 0 5", "line 2: the columns are ambiguous"),
             ("t,0,5\nt,0,6\n", "line 2: t-0 has another offset in line 1"),
         ] {
             let error = parse(text).unwrap_err();

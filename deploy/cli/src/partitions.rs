@@ -16,6 +16,22 @@ pub(crate) fn warn_of_failures(result: &str, failures: &[(TopicPartition, Client
     }
 }
 
+/// Other commands print a partition as `orders-3`. A topic may have that name, so it is only a hint.
+pub(crate) async fn partition_count(admin: &Admin, topic: &str) -> anyhow::Result<usize> {
+    let error = match admin.cluster().topic(topic).await {
+        Ok(found) => return Ok(found.partitions.len()),
+        Err(error) => error,
+    };
+    if let ClientError::UnknownTopic { .. } = error
+        && let Some((name, number)) = topic.rsplit_once('-')
+        && number.parse::<u32>().is_ok()
+        && admin.cluster().topic(name).await.is_ok()
+    {
+        anyhow::bail!("{error}; for a partition of {name}, write {name}:{number}");
+    }
+    Err(error.into())
+}
+
 /// The partitions of `topic` and `topic:partition,…`.
 pub(crate) async fn selected_partitions(
     admin: &Admin,
@@ -32,7 +48,7 @@ pub(crate) async fn selected_partitions(
                 (topic, numbers.map_err(|_| problem())?)
             }
             None => {
-                let count = admin.cluster().topic(text).await?.partitions.len();
+                let count = partition_count(admin, text).await?;
                 (text.as_str(), (0..i32::try_from(count)?).collect())
             }
         };

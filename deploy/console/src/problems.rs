@@ -107,7 +107,13 @@ fn of_partitions(snapshot: &Snapshot, is_outage: bool) -> Vec<Problem> {
     let topics: Vec<&TopicRow> = snapshot.topics.iter().filter(|it| affected(it) > 0).collect();
     if topics.len() > TOPICS_NAMED_MAX {
         let partitions = count_of(topics.iter().map(|it| affected(it)).sum::<usize>(), "partition");
-        let sentence = format!("{} have {partitions} {state}.", count_of(topics.len(), "topic"));
+        // The overview's totals leave internal topics out.
+        let internal = match topics.iter().filter(|topic| topic.is_internal()).count() {
+            0 => String::new(),
+            internal => format!(" ({internal} of them internal)"),
+        };
+        let topics = count_of(topics.len(), "topic");
+        let sentence = format!("{topics}{internal} have {partitions} {state}.");
         return vec![certain(Subject::Cluster, is_outage, title, sentence)];
     }
     let of_topic = |topic: &TopicRow| {

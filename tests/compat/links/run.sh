@@ -47,7 +47,8 @@ result() { # SIDE KIND ARGS...
     "$1" "${@:3}" >"$work/out" 2>"$work/err" || code=$?
     shown "$2" <"$work/out"
     shown "$2" <"$work/err" | sed -e '/^org\.apache\.kafka\.tools\.AdminCommandFailedException: /d' -e '/^Waiting for /d' \
-        -e '/^Note: with these offsets /d' -e '/^Note: .* has no offset /d' -e '/^$/d' -e 's/^/stderr: /'
+        -e '/^Note: with these offsets /d' -e '/^Note: .* has no offset /d' -e '/^Warning: nothing was deleted: /d' \
+        -e '/^Warning: .* has no effect /d' -e '/^Warning: .* exceeds the replication factor, /d' -e '/^$/d' -e 's/^/stderr: /'
     [ "$code" = 0 ] || echo "exit code $code"
 }
 check() { # KIND NAME ARGS...

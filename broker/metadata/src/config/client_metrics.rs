@@ -120,6 +120,7 @@ pub fn describe(settings: &Overrides) -> Vec<ConfigEntry> {
             synonyms: synonym.into_iter().collect(),
             kind: Some(*kind),
             doc: Some(doc),
+            no_effect: None,
         }
     });
     entries.collect()

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeSet;
 
-use super::keys::{self, ConfigKey, ConfigType, Origin, Update};
+use super::keys::{self, ConfigKey, ConfigType, Effect, Origin, Update};
 use super::{BrokerLayers, ConfigSource, Overrides, retention, topic_value};
 
 /// A config in a DescribeConfigs response.
@@ -27,6 +27,8 @@ pub struct ConfigEntry {
     pub kind: Option<ConfigType>,
     /// The documentation.
     pub doc: Option<&'static str>,
+    /// Why the broker ignores the key, if it does.
+    pub no_effect: Option<&'static str>,
 }
 
 impl ConfigEntry {
@@ -153,6 +155,7 @@ fn describe_broker_key(name: &str, value: Option<String>, synonyms: Vec<Synonym>
         synonyms,
         kind: key.map(|key| key.kind),
         doc: exact.map(|key| key.doc),
+        no_effect: key.and_then(no_effect),
     }
 }
 
@@ -166,7 +169,12 @@ fn writable_entry(key: &ConfigKey, value: Option<String>, synonyms: Vec<Synonym>
         synonyms,
         kind: Some(key.kind),
         doc: Some(key.doc),
+        no_effect: no_effect(key),
     }
+}
+
+fn no_effect(key: &ConfigKey) -> Option<&'static str> {
+    if let Effect::Ignored(reason) = key.effect { Some(reason) } else { None }
 }
 
 /// The source of the effective value. The synonyms are in order of precedence.

@@ -231,8 +231,40 @@ pub(crate) fn unknown(
     name: &str,
     known: impl Iterator<Item = &'static ConfigKey>,
 ) -> String {
-    let hint = ottla_common::text::did_you_mean(name, known.map(|key| key.name));
+    let hint = misplaced(of, name)
+        .or_else(|| ottla_common::text::did_you_mean(name, known.map(|key| key.name)));
     format!("Unknown {of} config name: {name}{}", hint.unwrap_or_default())
+}
+
+/// The refusal for a name that is no config of a `topic`, `group` or `broker`.
+pub fn unknown_key(of: &str, name: &str) -> Option<String> {
+    let is_of_brokers = || broker_key(name).or_else(|| listener_key(name)).is_some();
+    match of {
+        "topic" if topic_key(name).is_none() => Some(unknown(of, name, topic_keys())),
+        "group" if group_key(name).is_none() => Some(unknown(of, name, group_keys())),
+        "broker" if !is_of_brokers() => Some(unknown(of, name, broker_keys())),
+        _ => None,
+    }
+}
+
+/// The hint for a key of another kind of resource.
+fn misplaced(of: &str, name: &str) -> Option<String> {
+    let is_default_of = |key: &&ConfigKey| broker_synonyms_of_topic_key(key.name).contains(&name);
+    let counterpart = match of {
+        "topic" => topic_keys().find(is_default_of).map(|key| key.name),
+        "group" => name.strip_prefix("group.").and_then(group_key).map(|key| key.name),
+        _ => {
+            let of_groups = || broker_key(&format!("group.{name}")).map(|key| key.name);
+            broker_synonyms_of_topic_key(name).first().copied().or_else(of_groups)
+        }
+    };
+    if let Some(counterpart) = counterpart {
+        return Some(format!("; did you mean {counterpart:?}?"));
+    }
+    let owners =
+        [("topics", topic_key(name)), ("groups", group_key(name)), ("brokers", broker_key(name))];
+    let (owner, _) = owners.into_iter().find(|(_, key)| key.is_some())?;
+    Some(format!("; it is a config of {owner}"))
 }
 
 pub(crate) fn group_keys() -> impl Iterator<Item = &'static ConfigKey> {

@@ -60,6 +60,7 @@ pub fn describe(levels: &LogLevels) -> Vec<ConfigEntry> {
         synonyms: Vec::new(),
         kind: None,
         doc: None,
+        no_effect: None,
     };
     let kafkas = KAFKAS.map(|(name, module)| (name.to_owned(), levels.of(module)));
     let mut loggers = levels.all();

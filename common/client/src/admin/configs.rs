@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use ottla_common::kafka_client::ClientError;
 use ottla_common::types::BrokerId;
 use ottla_protocol::ApiRequest;
+use ottla_protocol::additions::NO_EFFECT_MARK;
 use ottla_protocol::messages::describe_configs::DescribeConfigsRequest;
 use ottla_protocol::messages::describe_configs::request::DescribeConfigsResource;
 use ottla_protocol::messages::describe_configs::response::DescribeConfigsResourceResult;
@@ -74,6 +75,21 @@ impl ConfigResource {
     /// The defaults of all brokers.
     pub fn all_brokers() -> Self {
         Self { kind: ConfigResourceType::Broker, name: String::new() }
+    }
+
+    /// The source of the values that are set on this resource itself.
+    pub fn own_source(&self) -> ConfigSource {
+        match self.kind {
+            ConfigResourceType::Topic => ConfigSource::DynamicTopic,
+            ConfigResourceType::Broker if self.name.is_empty() => {
+                ConfigSource::DynamicDefaultBroker
+            }
+            ConfigResourceType::Broker => ConfigSource::DynamicBroker,
+            ConfigResourceType::BrokerLogger => ConfigSource::BrokerLogger,
+            ConfigResourceType::ClientMetrics => ConfigSource::ClientMetrics,
+            ConfigResourceType::Group => ConfigSource::Group,
+            ConfigResourceType::Other(_) => ConfigSource::Other(0),
+        }
     }
 
     fn from_wire(kind: i8, name: &str) -> Self {
@@ -148,7 +164,7 @@ pub struct ConfigEntry {
     pub is_sensitive: bool,
     /// The values from all origins (origin, key, value), in order of precedence.
     pub synonyms: Vec<(ConfigSource, String, Option<String>)>,
-    /// The description of the key. `describe_configs` does not ask the broker for it.
+    /// The description of the key. Only [`Admin::describe_documented_configs`] asks for it.
     pub documentation: Option<String>,
 }
 
@@ -166,6 +182,18 @@ impl ConfigEntry {
         let own = self.synonyms.iter().filter(|(_, name, _)| *name == self.name);
         own.map(|(source, _, value)| (*source, value.as_deref()))
             .filter(move |(source, _)| is_ignored(*source))
+    }
+
+    /// Whether the key is set on `resource` itself, even if the broker ignores that value.
+    pub fn is_set_on(&self, resource: &ConfigResource) -> bool {
+        let own = resource.own_source();
+        self.source == own || self.ignored().any(|(source, _)| source == own)
+    }
+
+    /// Why the brokers ignore the key, if its documentation says so.
+    pub fn no_effect(&self) -> Option<&str> {
+        let (_, reason) = self.documentation.as_deref()?.split_once(NO_EFFECT_MARK)?;
+        Some(reason.trim_end_matches('.'))
     }
 
     fn new(entry: DescribeConfigsResourceResult) -> Self {
@@ -234,6 +262,29 @@ impl Admin {
         keys: Option<&[&str]>,
         include_synonyms: bool,
     ) -> Result<Results<ConfigResource, Vec<ConfigEntry>>, ClientError> {
+        let details = DescribeConfigsRequest { include_synonyms, ..Default::default() };
+        self.describe_configs_like(resources, keys, &details).await
+    }
+
+    /// Returns all configs of resources, with their synonyms and documentation.
+    pub async fn describe_documented_configs(
+        &self,
+        resources: &[ConfigResource],
+    ) -> Result<Results<ConfigResource, Vec<ConfigEntry>>, ClientError> {
+        let details = DescribeConfigsRequest {
+            include_synonyms: true,
+            include_documentation: true,
+            ..Default::default()
+        };
+        self.describe_configs_like(resources, None, &details).await
+    }
+
+    async fn describe_configs_like(
+        &self,
+        resources: &[ConfigResource],
+        keys: Option<&[&str]>,
+        details: &DescribeConfigsRequest,
+    ) -> Result<Results<ConfigResource, Vec<ConfigEntry>>, ClientError> {
         let mut results = Vec::new();
         for (broker, resources) in by_broker(resources, |resource| resource) {
             let wire = |resource: &&ConfigResource| DescribeConfigsResource {
@@ -244,9 +295,7 @@ impl Admin {
             };
             let request = DescribeConfigsRequest {
                 resources: resources.iter().map(wire).collect(),
-                include_synonyms,
-                include_documentation: false,
-                ..Default::default()
+                ..details.clone()
             };
             let response = self.send_for(broker, &request).await?;
             for result in response.results {

@@ -61,7 +61,7 @@ impl Cluster {
     }
 
     /// The finalized level of a feature (KIP-584) according to this broker; 0 if there is none.
-    pub(crate) async fn finalized_feature(
+    pub async fn finalized_feature(
         &self,
         connection: &Connection,
         name: &str,

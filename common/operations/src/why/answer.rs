@@ -93,6 +93,7 @@ pub enum Cause {
     PoisonRecord,
     HungConsumer,
     UnfinishedRecord,
+    DeadLetters,
     TopologyNotReady,
     HotPartition,
     PaperLag,
@@ -115,35 +116,6 @@ pub enum Cause {
 }
 
 impl Cause {
-    pub const ALL: [Self; 26] = [
-        Self::NobodyConsumes,
-        Self::TooSlow,
-        Self::PollInterval,
-        Self::Rebalances,
-        Self::PoisonRecord,
-        Self::HungConsumer,
-        Self::UnfinishedRecord,
-        Self::TopologyNotReady,
-        Self::HotPartition,
-        Self::PaperLag,
-        Self::OpenTransaction,
-        Self::Quota,
-        Self::Unavailable,
-        Self::SlowReplica,
-        Self::DiskFull,
-        Self::DiskHung,
-        Self::UnusableReplica,
-        Self::BrokenLink,
-        Self::WrongClock,
-        Self::Coordinator,
-        Self::Refused,
-        Self::PositionLost,
-        Self::RetentionHeld,
-        Self::Mirror,
-        Self::Bucket,
-        Self::Moves,
-    ];
-
     /// For programs.
     pub fn name(self) -> &'static str {
         self.words().0
@@ -163,6 +135,7 @@ impl Cause {
             Self::PoisonRecord => ("poison_record", "Poison record"),
             Self::HungConsumer => ("hung_consumer", "Hung consumer"),
             Self::UnfinishedRecord => ("unfinished_record", "Unfinished record"),
+            Self::DeadLetters => ("dead_letters", "Dead letters dropped"),
             Self::TopologyNotReady => ("topology_not_ready", "Topology not ready"),
             Self::HotPartition => ("hot_partition", "Hot key or partition"),
             Self::PaperLag => ("paper_lag", "Lag only on paper"),

@@ -54,6 +54,9 @@ pub(super) fn diagnose(evidence: &Evidence) -> Answer {
     mirrors::mention(evidence, &mut finding);
     moves::mention(evidence, &mut finding);
     queues::add_warnings(evidence, &mut finding);
+    for setting in evidence.ineffective.iter().filter(|setting| !setting.drops_dead_letters) {
+        finding.now(format!("Warning: {}.", setting.sentence));
+    }
     let mut also: Vec<Finding> = findings.collect();
     for finding in also.iter_mut().chain([&mut finding]) {
         finding.evidence.sort_by_key(|fact| fact.at_ms.unwrap_or(i64::MAX));
@@ -103,6 +106,7 @@ fn problems(evidence: &Evidence) -> Vec<Finding> {
         if found.is_empty() {
             found.extend(queues::problem(evidence));
         }
+        found.extend(queues::dead_letters(evidence));
     } else if evidence.group_name().is_some() && evidence.obstacle.is_none() {
         // Each of these also produces the signs of the later ones.
         let in_group = [

@@ -43,6 +43,8 @@ pub(super) struct Evidence {
     pub bucket: crate::bucket::BucketStatus,
     /// Those that are silent or stalled.
     pub coordinators: Vec<CoordinatorReport>,
+    /// The subject's configs that cannot take effect; for the cluster, those of the brokers.
+    pub ineffective: Vec<crate::ineffective::Ineffective>,
     pub blind_spots: Vec<String>,
 }
 

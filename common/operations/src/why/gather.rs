@@ -17,10 +17,10 @@ use ottla_diagnostics::{age_ms, clipped};
 use ottla_protocol::ErrorCode;
 
 use super::evidence::{BrokerEvidence, Evidence, PartitionEvidence, TransactionEvidence};
-use super::{CONSOLE_CLIENT_ID, Subject, WhyOptions, group_kinds, samples, words};
+use super::{CLI_CLIENT_ID, CONSOLE_CLIENT_ID, Subject, WhyOptions, group_kinds, samples, words};
 use crate::history::{self, within};
 use crate::lag::{Lags, Offsets, committed_offsets, start_offsets};
-use crate::{mirror, moves, record_offsets};
+use crate::{ineffective, mirror, moves, record_offsets};
 use ottla_client::admin::{
     Admin, ConfigResource, GroupDescription, GroupMember, TransactionFilter,
 };
@@ -102,6 +102,7 @@ impl Gathering<'_> {
             self.add_offsets_partition(group).await;
         }
         self.read_configs().await;
+        self.review_configs().await;
         self.read_reassignments().await;
         self.read_dirs().await;
         self.read_transactions().await;
@@ -326,7 +327,11 @@ impl Gathering<'_> {
         // An earlier question may have been denied a look at records or configs.
         let is_own_look = |incident: &IncidentReport| {
             let is_look = incident.group.is_none() && incident.what != "Write";
-            incident.kind == IncidentKind::Denied && is_look && incident.client == report.asker
+            let is_asker = incident.client == report.asker;
+            let is_tool = is_asker || incident.client.id == CLI_CLIENT_ID;
+            let is_of_configs = incident.what == "DescribeConfigs";
+            incident.kind == IncidentKind::Denied
+                && (is_look && is_asker || is_of_configs && is_tool)
         };
         let is_asked_for = matches!(self.evidence.subject, Subject::Client(_));
         let is_about_console = self.evidence.subject == Subject::Client(CONSOLE_CLIENT_ID.into());
@@ -443,6 +448,28 @@ impl Gathering<'_> {
             partition.has_size_limit = limit("retention.bytes").is_some();
             let mut named = value("retention.groups").into_iter().flat_map(|list| list.split(','));
             partition.waits_for_group = named.any(|name| Some(name.trim()) == group.as_deref());
+        }
+    }
+
+    async fn review_configs(&mut self) {
+        let resource = match &self.evidence.subject {
+            _ if self.evidence.obstacle.is_some() => return,
+            Subject::Group(group) => ConfigResource::group(group),
+            Subject::Topic(topic) => ConfigResource::topic(topic),
+            // A silent broker has had its time already.
+            Subject::Cluster if self.evidence.brokers.values().all(|it| it.failure.is_none()) => {
+                ConfigResource::all_brokers()
+            }
+            Subject::Cluster | Subject::Client(_) => return,
+        };
+        let review = ineffective::review(self.admin, &resource, self.time_limit).await;
+        self.evidence.ineffective = review.found;
+        // Kafka has no configs of groups before 4.0.
+        if let Some(error) =
+            review.failure.filter(|it| it.code() != Some(ErrorCode::InvalidRequest))
+        {
+            let text = format!("Not all configs were checked for their effect ({error}).");
+            self.evidence.blind_spots.push(text);
         }
     }
 

@@ -13,6 +13,7 @@ use ottla_client::admin::Admin;
 use ottla_client::cluster::{Cluster, ClusterOptions};
 use ottla_common::backoff::Backoff;
 use ottla_common::kafka_client::ClientError;
+use ottla_operations::why::CLI_CLIENT_ID;
 use ottla_protocol::frame::FrameError;
 
 use crate::output::{Output, misuse, refuse, warn_of};
@@ -238,13 +239,26 @@ impl Context {
         self.connect(ClusterOptions { allow_auto_topic_creation: true, ..cluster_options() }).await
     }
 
+    /// Brokers keep serving without their coordinators.
+    fn with_other_way_in(&self, error: anyhow::Error) -> anyhow::Error {
+        if !error.is::<Unreachable>() || self.bootstrap_servers != self.coordinators {
+            return error;
+        }
+        anyhow::anyhow!(
+            "cannot reach the coordinators at {} (the brokers may still run: name one with \
+             --bootstrap-server HOST:PORT; \"ottla coordinator status\" shows why each fails)",
+            self.coordinators.join(",")
+        )
+    }
+
     async fn connect(&self, defaults: ClusterOptions) -> anyhow::Result<Cluster> {
         let connected = async {
             self.require_brokers()?;
             let options = self.properties.cluster_options(defaults)?;
             // The list names keys that count as used besides those of the client: none here.
             self.properties.warn_of_unused(&[]);
-            let cluster = connect(&self.bootstrap_servers, options).await?;
+            let cluster = connect(&self.bootstrap_servers, options).await;
+            let cluster = cluster.map_err(|error| self.with_other_way_in(error))?;
             self.check_brokers(&cluster).await?;
             anyhow::Ok(cluster)
         };
@@ -255,6 +269,13 @@ impl Context {
         })
     }
 }
+
+/// No bootstrap server takes a connection, for this reason.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "{0} (--bootstrap-server names other brokers or coordinators, \"ottla dev\" starts a cluster)"
+)]
+struct Unreachable(String);
 
 /// Whether a client that knows no broker can get the brokers from coordinators. With TLS or a
 /// login, that needs a coordinator's port that has TLS exactly if the brokers do.
@@ -269,7 +290,7 @@ fn asks_members(has_flag: bool, properties: &Properties) -> bool {
 /// How commands connect to a cluster.
 pub(crate) fn cluster_options() -> ClusterOptions {
     let mut options = ClusterOptions::default();
-    options.client.client_id = "ottla-cli".to_owned();
+    options.client.client_id = CLI_CLIENT_ID.to_owned();
     options
 }
 
@@ -321,9 +342,7 @@ pub(crate) async fn connect_within(
                  broker takes, as while none is running)"
             )
         }
-        ClientError::NoBootstrapServer { reason } => anyhow::anyhow!(
-            "{reason} (--bootstrap-server names other addresses, \"ottla dev\" starts a cluster)"
-        ),
+        ClientError::NoBootstrapServer { reason } => Unreachable(reason).into(),
         // A listener with SASL answers ApiVersions, and closes the connection at the next request.
         error @ ClientError::Disconnected { api: "Metadata", .. } if !has_login => anyhow::anyhow!(
             "{error} (if the listener requires authentication, --command-config names a file with \

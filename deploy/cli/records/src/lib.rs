@@ -12,6 +12,7 @@ pub mod flag_values;
 pub mod kafka_tools;
 pub mod key_values;
 pub mod output;
+pub mod packed;
 pub mod profiles;
 pub mod properties;
 pub mod registry;

@@ -127,8 +127,42 @@ impl Output {
         Ok(())
     }
 
-    /// Confirms that something was done. Prints nothing with --json: the exit code says it.
-    pub fn done(self, message: impl Display) -> anyhow::Result<()> {
+    /// Reports a change: in a sentence, or as the object `result` with `"changed": true`.
+    pub fn done(self, result: serde_json::Value, message: impl Display) -> anyhow::Result<()> {
+        self.outcome(Some(true), result, message)
+    }
+
+    /// Like [`Self::done`], for a command that had nothing to change.
+    pub fn unchanged(self, result: serde_json::Value, message: impl Display) -> anyhow::Result<()> {
+        self.outcome(Some(false), result, message)
+    }
+
+    /// Either of the two. `None` if the state before the command is unknown.
+    pub fn outcome(
+        self,
+        is_changed: Option<bool>,
+        mut result: serde_json::Value,
+        message: impl Display,
+    ) -> anyhow::Result<()> {
+        if !self.json {
+            return self.line(message);
+        }
+        result["changed"] = is_changed.into();
+        self.value(&result)
+    }
+
+    /// Says that nothing was changed, where the result is a list. With --json, it goes to standard
+    /// error, so that every line of the output is an item.
+    pub fn notice(self, message: impl Display) -> anyhow::Result<()> {
+        if !self.json {
+            return self.line(message);
+        }
+        eprintln!("{message}");
+        Ok(())
+    }
+
+    /// Prints progress, a summary or advice, which --json leaves out.
+    pub fn remark(self, message: impl Display) -> anyhow::Result<()> {
         if self.json { Ok(()) } else { self.line(message) }
     }
 }

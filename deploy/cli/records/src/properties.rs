@@ -185,7 +185,7 @@ impl Properties {
     }
 
     /// The same for those with the prefix of Kafka Connect, whose client may ask no broker.
-    pub(crate) fn warn_of_unused_for_connect(&self) {
+    pub fn warn_of_unused_for_connect(&self) {
         let known = [CONNECT_KEYS.as_slice(), &STORE_KEYS, &OTHER_KEYS].concat();
         let is_unknown =
             |key: &&str| key.strip_prefix(CONNECT_PREFIX).is_some_and(|it| !known.contains(&it));

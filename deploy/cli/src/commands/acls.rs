@@ -251,9 +251,18 @@ pub(crate) async fn run(context: &Context, command: AclsCommand) -> anyhow::Resu
                 eprintln!("Warning: {warning}");
             }
             warn_of_avoidable_denials(&acls, &listing);
+            let own = AclFilter { principal: Some(principal.to_owned()), ..AclFilter::default() };
+            let before = admin.describe_acls(&own).await.unwrap_or_default();
             admin.create_acls(&acls).await?;
             print(output, &acls)?;
-            output.done(format_args!("Added {}", count_of(acls.len(), "ACL")))
+            let old = acls.iter().filter(|acl| before.contains(acl)).count();
+            match (count_of(acls.len() - old, "ACL"), old) {
+                _ if old == acls.len() => {
+                    output.notice("Nothing was changed: these ACLs exist already")
+                }
+                (new, 0) => output.remark(format_args!("Added {new}")),
+                (new, _) => output.remark(format_args!("Added {new}; {old} existed already")),
+            }
         }
         AclsCommand::Remove { rule, yes } => {
             let filters = rule.filters()?;
@@ -268,7 +277,7 @@ pub(crate) async fn run(context: &Context, command: AclsCommand) -> anyhow::Resu
             let exact: Vec<AclFilter> = found.into_iter().map(AclFilter::from).collect();
             let removed = admin.delete_acls(&exact).await?;
             print(output, &removed)?;
-            output.done(format_args!("Removed {}", count_of(removed.len(), "ACL")))
+            output.remark(format_args!("Removed {}", count_of(removed.len(), "ACL")))
         }
         AclsCommand::Explain(arguments) => explain::run(context, &arguments).await,
     }

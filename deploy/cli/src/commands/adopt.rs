@@ -19,6 +19,7 @@ use ottla_common::cluster_tree::{AdoptionPhase, access};
 use ottla_common::config::providers;
 use ottla_common::coordination::client::{Client, ClientConfig};
 use ottla_common::coordination::login::CoordinatorLogin;
+use serde_json::json;
 
 use self::report::Outcome;
 use super::coordinator;
@@ -146,7 +147,7 @@ async fn check(context: &Context, source: &SourceArguments) -> anyhow::Result<()
     };
     let summary = Some(inspection::check(&nodes, znodes.as_ref(), &mut findings)?);
     Outcome { summary, findings, ..Outcome::default() }.print(context.output)?;
-    context.output.done("Nothing on this machine stands in the way.")
+    context.output.remark("Nothing on this machine stands in the way.")
 }
 
 async fn change(
@@ -198,14 +199,22 @@ async fn follow_up(
     command: &AdoptCommand,
 ) -> anyhow::Result<()> {
     match command {
-        AdoptCommand::Verify => verify::run(context, client).await,
+        AdoptCommand::Verify => {
+            let result = verify::run(context, client).await?;
+            if context.output.json { context.output.value(&result) } else { Ok(()) }
+        }
         AdoptCommand::Confirm { force } => {
+            let (output, result) = (context.output, json!({ "phase": AdoptionPhase::Confirmed }));
+            let phase = state::progress(client).await?.map(|progress| progress.phase);
+            if phase == Some(AdoptionPhase::Confirmed) {
+                return output.unchanged(result, "Nothing was changed: the adoption is confirmed.");
+            }
             if !force {
                 let verified = verify::run(context, client).await;
                 verified.context(NOT_CONFIRMED)?;
             }
             state::confirm(client).await?;
-            context.output.done("Confirmed the adoption. Retention and compaction run again.")
+            output.done(result, "Confirmed the adoption. Retention and compaction run again.")
         }
         AdoptCommand::Status | AdoptCommand::Check(_) => {
             let Some(progress) = state::progress(client).await? else {

@@ -4,17 +4,17 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use ottla_client::admin::Admin;
+use ottla_client::admin::{Admin, ConfigChange};
 use ottla_common::acl::Permission;
 use ottla_common::kafka_client::ClientError;
 use ottla_common::quantities::count_of;
 use ottla_operations::OperationError;
 use ottla_operations::acls::{lookalike, named_like_role};
-use ottla_operations::configs::{DEAD_LETTER_TOPIC, dead_letter_warning};
 use ottla_operations::size_limit::RETENTION_BYTES;
 use ottla_protocol::ErrorCode::TopicAlreadyExists;
 use serde_json::json;
 
+use crate::config_warnings;
 use crate::context::Context;
 use crate::files;
 use crate::output::{Color, Output, misuse, paint, printable};
@@ -78,21 +78,34 @@ pub(crate) async fn run(context: &Context, arguments: &ApplyArguments) -> anyhow
     printed?;
     print_notes(&changes, arguments.dry_run);
     if !arguments.dry_run {
-        // After the changes, which may set the prefix too.
-        let settings = changes.list.iter().flat_map(|change| &change.settings);
-        for setting in settings.filter(|setting| setting.key == DEAD_LETTER_TOPIC) {
-            let topic = setting.new.as_deref().unwrap_or_default();
-            if let Some(warning) = dead_letter_warning(&admin, topic).await {
-                eprintln!("Warning: {}", printable(&warning));
-            }
+        // After all changes, since one may make another effective.
+        for change in &changes.list {
+            warn_of_ineffective(&admin, change).await;
         }
         let limited: Vec<&str> = changes.list.iter().filter_map(limited_topic).collect();
         print_size_limit(&admin, &limited, None).await;
     }
     match (changes.list.is_empty(), arguments.dry_run) {
-        (true, _) => output.done("No changes: the cluster has what the file says"),
-        (false, true) => output.done(format_args!("Would make {count}; nothing was changed")),
-        (false, false) => output.done(format_args!("Made {count}")),
+        (true, _) => output.notice("No changes: the cluster has what the file says"),
+        (false, true) => output.notice(format_args!("Would make {count}; nothing was changed")),
+        (false, false) => output.remark(format_args!("Made {count}")),
+    }
+}
+
+async fn warn_of_ineffective(admin: &Admin, change: &Change) {
+    match &change.action {
+        Action::CreateTopic(topic) => {
+            let configs = Vec::from_iter(topic.configs.clone());
+            config_warnings::after_creation(admin, &topic.name, &configs).await;
+        }
+        Action::AlterConfigs(resource) => {
+            let made = change.settings.iter().map(|Setting { key, new, .. }| match new {
+                Some(value) => ConfigChange::set(key, value),
+                None => ConfigChange::delete(key),
+            });
+            config_warnings::after_change(admin, resource, &Vec::from_iter(made)).await;
+        }
+        _ => {}
     }
 }
 

@@ -17,7 +17,7 @@ use ottla_protocol::messages::ApiKey;
 use serde_json::{Value, json};
 
 use crate::context::Context;
-use crate::output::Output;
+use crate::output::{Output, printable};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
@@ -158,6 +158,9 @@ async fn log_dirs(output: Output, admin: &Admin, topics: &[String]) -> anyhow::R
                 }
             }
         }
+    }
+    for topic in topics.iter().filter(|topic| rows.iter().all(|[_, _, name, ..]| name != *topic)) {
+        eprintln!("Warning: no running broker has a replica of {}", printable(topic));
     }
     rows.sort_by_key(|[broker, dir, topic, partition, _]| {
         (broker.as_i64(), dir.to_string(), topic.to_string(), partition.as_i64())

@@ -1,19 +1,14 @@
 //! `ottla configs`: shows and changes dynamic configs.
 
+mod change;
+
 use clap::{Subcommand, ValueEnum};
-use ottla_client::admin::{
-    ConfigChange, ConfigEntry, ConfigResource, ConfigResourceType, ConfigSource,
-};
-use ottla_common::quantities::count_of;
-use ottla_operations::configs::{
-    DEAD_LETTER_TOPIC, alter, dead_letter_warning, describe, source_name,
-};
-use ottla_operations::size_limit::RETENTION_BYTES;
+use ottla_client::admin::{Admin, ConfigEntry, ConfigResource, ConfigResourceType, ConfigSource};
+use ottla_operations::configs::{describe, source_name};
 
 use crate::context::Context;
-use crate::key_values::config_pairs;
 use crate::output::{Output, misuse, printable};
-use crate::size_limit::{limit_among, print_size_limit};
+use change::Target;
 
 /// The resources that have configs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -36,7 +31,7 @@ pub(crate) enum ConfigsCommand {
     Describe {
         /// The type of resource.
         kind: ResourceKind,
-        /// Its name or ID; for brokers, `default` means the defaults of all brokers.
+        /// Its name or ID; for brokers, `default` or `all` means the defaults of all brokers.
         name: String,
         /// Include defaults.
         #[arg(short, long)]
@@ -46,7 +41,7 @@ pub(crate) enum ConfigsCommand {
     Set {
         /// The type of resource.
         kind: ResourceKind,
-        /// Its name or ID; for brokers, `default` means the defaults of all brokers.
+        /// Its name or ID; for brokers, `default` or `all` means the defaults of all brokers.
         name: String,
         /// The configs to set. Times and sizes may have units: retention.ms=7d, segment.bytes=2MB.
         #[arg(required = true, value_name = "KEY=VALUE")]
@@ -56,7 +51,7 @@ pub(crate) enum ConfigsCommand {
     Unset {
         /// The type of resource.
         kind: ResourceKind,
-        /// Its name or ID; for brokers, `default` means the defaults of all brokers.
+        /// Its name or ID; for brokers, `default` or `all` means the defaults of all brokers.
         name: String,
         /// The configs to reset.
         #[arg(required = true, value_name = "KEY")]
@@ -73,44 +68,36 @@ pub(crate) async fn run(context: &Context, command: ConfigsCommand) -> anyhow::R
             print(context.output, &entries, all)
         }
         ConfigsCommand::Set { kind, name, configs } => {
-            let changes = config_pairs("configs", &configs)?;
-            let dead_letters = changes.iter().rfind(|(key, _)| key == DEAD_LETTER_TOPIC).cloned();
-            let new_limit = limit_among(&changes);
-            let sets_limit = changes.iter().any(|(key, _)| key.ends_with(RETENTION_BYTES));
-            let changes: Vec<ConfigChange> =
-                changes.into_iter().map(|(key, value)| ConfigChange::set(key, value)).collect();
-            let set = changes.len();
-            alter(&admin, resource(kind, &name)?, changes).await?;
-            context.output.done(format_args!("Set {} of {name}", count_of(set, "config")))?;
-            if let Some((_, topic)) = dead_letters
-                && let Some(warning) = dead_letter_warning(&admin, &topic).await
-            {
-                eprintln!("Warning: {}", printable(&warning));
-            }
-            if sets_limit && kind == ResourceKind::Topic {
-                print_size_limit(&admin, &[&name], new_limit).await;
-            } else if sets_limit
-                && name == "default"
-                && let Ok(topics) = admin.list_topics().await
-            {
-                let names: Vec<&str> = topics.iter().map(|topic| &*topic.name).collect();
-                print_size_limit(&admin, &names, None).await;
-            }
-            Ok(())
+            target(context, &admin, kind, &name)?.set(&configs).await
         }
         ConfigsCommand::Unset { kind, name, keys } => {
-            let changes: Vec<ConfigChange> = keys.into_iter().map(ConfigChange::delete).collect();
-            let unset = changes.len();
-            alter(&admin, resource(kind, &name)?, changes).await?;
-            context.output.done(format_args!("Reset {} of {name}", count_of(unset, "config")))
+            target(context, &admin, kind, &name)?.unset(&keys).await
         }
     }
+}
+
+fn target<'a>(
+    context: &Context,
+    admin: &'a Admin,
+    kind: ResourceKind,
+    name: &'a str,
+) -> anyhow::Result<Target<'a>> {
+    let word = match kind {
+        ResourceKind::Topic => "topic",
+        ResourceKind::Broker => "broker",
+        ResourceKind::Logger => "logger",
+        ResourceKind::Group => "group",
+        ResourceKind::ClientMetrics => "client-metrics",
+    };
+    Ok(Target { admin, output: context.output, resource: resource(kind, name)?, kind: word, name })
 }
 
 fn resource(kind: ResourceKind, name: &str) -> anyhow::Result<ConfigResource> {
     let kind = match kind {
         ResourceKind::Topic => ConfigResourceType::Topic,
-        ResourceKind::Broker if name == "default" => return Ok(ConfigResource::all_brokers()),
+        ResourceKind::Broker if matches!(name, "default" | "all") => {
+            return Ok(ConfigResource::all_brokers());
+        }
         ResourceKind::Broker => ConfigResourceType::Broker,
         ResourceKind::Logger => ConfigResourceType::BrokerLogger,
         ResourceKind::Group => ConfigResourceType::Group,

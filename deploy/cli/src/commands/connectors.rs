@@ -82,8 +82,11 @@ pub(crate) async fn run(context: &Context, arguments: ConnectorsArguments) -> an
         true => Some(check_borrowed(context, &worker).await?),
         false => None,
     };
-    let done =
-        |verb: &str, name: &str| output.done(format!("{verb} connector {}", printable(name)));
+    let report = |is_changed: bool, verb: &str, name: &str| {
+        let message = format!("{verb} connector {}", printable(name));
+        output.outcome(Some(is_changed), json!({ "name": name }), message)
+    };
+    let done = |verb: &str, name: &str| report(true, verb, name);
     match arguments.command {
         ConnectorsCommand::List => {
             let mut connectors = client.connectors().await?;
@@ -112,19 +115,27 @@ pub(crate) async fn run(context: &Context, arguments: ConnectorsArguments) -> an
             }
         }
         ConnectorsCommand::Pause(ConnectorName { connector }) => {
+            let was_paused = is_in_state(client, &connector, "PAUSED").await;
             client.pause(&connector).await?;
-            done("Pausing", &connector)
+            match was_paused {
+                true => report(false, "Nothing is left to pause in", &connector),
+                false => done("Pausing", &connector),
+            }
         }
         ConnectorsCommand::Resume(ConnectorName { connector }) => {
+            let was_running = is_in_state(client, &connector, "RUNNING").await;
             client.resume(&connector).await?;
-            done("Resuming", &connector)
+            match was_running {
+                true => report(false, "Nothing is paused in", &connector),
+                false => done("Resuming", &connector),
+            }
         }
         ConnectorsCommand::Restart { connector, failed, task } => {
             let whole = if failed { RestartScope::Failed } else { RestartScope::All };
             match (client.restart(&connector, task.map_or(whole, RestartScope::Task)).await?, task)
             {
                 (_, Some(id)) => done(&format!("Restarted task {id} of"), &connector),
-                (false, _) if failed => done("Nothing has failed in", &connector),
+                (false, _) if failed => report(false, "Nothing has failed in", &connector),
                 _ if failed => done("Restarting what has failed in", &connector),
                 _ => done("Restarting", &connector),
             }
@@ -138,6 +149,13 @@ pub(crate) async fn run(context: &Context, arguments: ConnectorsArguments) -> an
             done("Deleted", &connector)
         }
     }
+}
+
+/// Whether the connector and all of its tasks are known to be in this state.
+async fn is_in_state(client: &ConnectClient, name: &str, state: &str) -> bool {
+    client.connector(name).await.is_ok_and(|connector| {
+        connector.run.state == state && connector.tasks.iter().all(|task| task.run.state == state)
+    })
 }
 
 /// The brokers, if they are the worker's; or else why not. Fails if the worker does not answer.

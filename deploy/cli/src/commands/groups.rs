@@ -98,7 +98,7 @@ pub(crate) async fn run(context: &Context, command: GroupsCommand) -> anyhow::Re
         GroupsCommand::Delete { groups, topic: None } => {
             for group in groups {
                 admin.delete_group(&group).await?;
-                output.done(format_args!("Deleted group {group}"))?;
+                output.done(json!({ "group": group }), format_args!("Deleted group {group}"))?;
             }
             Ok(())
         }
@@ -236,10 +236,17 @@ async fn delete_offsets(
     topic: &str,
 ) -> anyhow::Result<()> {
     if admin.is_share_group(group).await? {
+        let before = admin.share_group_offsets(group).await?;
         for (_, deleted) in admin.delete_share_group_offsets(group, &[topic.to_owned()]).await? {
             deleted?;
         }
-        return output.done(format_args!("Deleted the offsets of topic {topic} in group {group}"));
+        let had_offsets = before.keys().any(|name| &*name.topic == topic);
+        let message = match had_offsets {
+            true => format!("Deleted the offsets of topic {topic} in group {group}"),
+            false => format!("Group {group} has no offsets of topic {topic}; nothing was deleted"),
+        };
+        let result = json!({ "group": group, "topic": topic });
+        return output.outcome(Some(had_offsets), result, message);
     }
     let committed = admin.group_offsets(group).await?;
     let names: Vec<TopicPartition> =
@@ -247,7 +254,8 @@ async fn delete_offsets(
     anyhow::ensure!(!names.is_empty(), "group {group} has no offsets of topic {topic}");
     for (name, deleted) in admin.delete_group_offsets(group, &names).await? {
         deleted?;
-        output.done(format_args!("Deleted the offset of {name} in group {group}"))?;
+        let result = json!({ "group": group, "topic": topic, "partition": name.partition });
+        output.done(result, format_args!("Deleted the offset of {name} in group {group}"))?;
     }
     Ok(())
 }
@@ -264,7 +272,7 @@ pub(crate) async fn lag(context: &Context, arguments: &LagArguments) -> anyhow::
         loop {
             outlasting(async || print_lag(output, &admin, arguments).await).await?;
             tokio::time::sleep(interval).await;
-            output.done("")?;
+            output.remark("")?;
         }
     })
     .await

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context, bail};
 use clap::Args;
+use serde_json::json;
 
 use crate::output::Output;
 
@@ -65,7 +66,7 @@ pub(crate) fn run(output: Output, arguments: &KafkaLinksArguments) -> anyhow::Re
         }
         std::os::unix::fs::symlink(&program, &link)
             .with_context(|| format!("cannot create the link {}", link.display()))?;
-        output.done(link.display())?;
+        output.done(json!({ "link": link.display().to_string() }), link.display())?;
     }
     Ok(())
 }

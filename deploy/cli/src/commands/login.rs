@@ -57,11 +57,14 @@ pub(crate) async fn log_in(context: &Context) -> anyhow::Result<()> {
 pub(crate) async fn log_out(context: &Context) -> anyhow::Result<()> {
     let sign_on = sign_on(context)?;
     let Some(tokens) = sign_on.log_out().await? else {
-        return context.output.done("Not signed in");
+        return context.output.unchanged(json!({ "user": null }), "Not signed in");
     };
     let revoked = announced(provider_name, Box::pin(sign_on.revoke(&tokens))).await;
     if !revoked.context("deleted the tokens here, but a copy of them would still work")? {
         eprintln!("Warning: the identity provider revokes no tokens, so a copy would still work");
     }
-    context.output.done(format_args!("Signed out {}", printable(&tokens.name)))
+    context.output.done(
+        json!({ "user": tokens.name }),
+        format_args!("Signed out {}", printable(&tokens.name)),
+    )
 }

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::Context as _;
 use clap::{Args, Command};
+use serde_json::json;
 
 use crate::output::Output;
 
@@ -21,5 +22,6 @@ pub(crate) fn run(output: Output, root: Command, arguments: &ManArguments) -> an
     std::fs::create_dir_all(folder)
         .and_then(|()| clap_mangen::generate_to(root, folder))
         .with_context(|| format!("cannot write the manual pages to {}", folder.display()))?;
-    output.done(format_args!("Wrote the manual pages to {}", folder.display()))
+    let result = json!({ "directory": folder.display().to_string() });
+    output.done(result, format_args!("Wrote the manual pages to {}", folder.display()))
 }

@@ -11,7 +11,7 @@ use ottla_cli_records::profiles::{DEFAULT, Profiles, in_environment};
 use ottla_cli_records::properties::{Properties, entries, is_verbatim, with_absolute_paths};
 use ottla_common::oidc::TokenFile;
 use ottla_common::text::lines;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::context::{GlobalArguments, checked_addresses};
 use crate::files;
@@ -58,13 +58,26 @@ pub(crate) fn run(global: &GlobalArguments, command: ProfilesCommand) -> anyhow:
         ProfilesCommand::List => list(output, &profiles),
         ProfilesCommand::Set { name, properties } => {
             let file = profiles.file(&name)?;
-            write(&file, &changed_text(global, &file, &properties)?)?;
-            output.done(format_args!("Wrote profile {name} to {}", file.display()))
+            let text = changed_text(global, &file, &properties)?;
+            let before = files::text(&file).and_then(|text| entries(&file, &text));
+            let is_same = before.is_ok_and(|before| entries(&file, &text).ok() == Some(before));
+            write(&file, &text)?;
+            if let Ok(written) = Properties::new(Some(&file), []) {
+                written.warn_of_unused(&[]);
+                written.warn_of_unused_for_connect();
+            }
+            let message = match is_same {
+                true => format!("Nothing was changed: profile {name} has these properties already"),
+                false => format!("Wrote profile {name} to {}", file.display()),
+            };
+            let result = json!({ "profile": name, "file": file.display().to_string() });
+            output.outcome(Some(!is_same), result, message)
         }
         ProfilesCommand::Use { name } => {
             if name != DEFAULT {
                 profiles.existing(&name)?;
             }
+            let is_same = profiles.current().is_ok_and(|current| current == name);
             write(&profiles.choice_file(), &format!("{name}\n"))?;
             for variable in [
                 "OTTLA_PROFILE",
@@ -77,7 +90,9 @@ pub(crate) fn run(global: &GlobalArguments, command: ProfilesCommand) -> anyhow:
                     eprintln!("Warning: {variable} is set, and comes before this choice");
                 }
             }
-            output.done(format_args!("Using profile {name}"))
+            let already = if is_same { " already" } else { "" };
+            let message = format_args!("Using profile {name}{already}");
+            output.outcome(Some(!is_same), json!({ "profile": name }), message)
         }
         ProfilesCommand::Delete { name } => {
             let file = profiles.existing(&name)?;
@@ -89,7 +104,7 @@ pub(crate) fn run(global: &GlobalArguments, command: ProfilesCommand) -> anyhow:
             TokenFile::new(profiles.token_file(&file)).remove()?;
             let removed = std::fs::remove_file(&file);
             removed.with_context(|| format!("cannot delete {}", file.display()))?;
-            output.done(format_args!("Deleted profile {name}"))
+            output.done(json!({ "profile": name }), format_args!("Deleted profile {name}"))
         }
     }
 }

@@ -4,6 +4,7 @@ use clap::{Args, Subcommand};
 use ottla_client::admin::{ClientQuotaEntity, ClientQuotas, QuotaPart};
 use ottla_common::quantities::count_of;
 use ottla_operations::quotas::{describe, values};
+use serde_json::json;
 
 use super::users::user_name;
 use crate::context::Context;
@@ -70,7 +71,10 @@ impl EntityArguments {
             (QuotaPart::Ip, &self.ip, self.ip_default),
         ];
         let named = parts.into_iter().filter(|(_, name, default)| name.is_some() || *default);
-        let entity: ClientQuotaEntity = named.map(|(part, name, _)| (part, name.clone())).collect();
+        // The list prints the default under this name.
+        let entity: ClientQuotaEntity = named
+            .map(|(part, name, _)| (part, name.clone().filter(|name| name != DEFAULT)))
+            .collect();
         if entity.len() > 1 && entity.contains_key(&QuotaPart::Ip) {
             return Err(misuse(
                 "--ip and --ip-default cannot be combined with users or client IDs",
@@ -107,8 +111,18 @@ pub(crate) async fn run(context: &Context, command: QuotasCommand) -> anyhow::Re
                 let rate = rate(&key, &value)?;
                 changes.push((key, Some(rate)));
             }
-            context.admin().await?.alter_client_quotas(&entity, &changes, false).await?;
-            context.output.done(format_args!("Set {}", count_of(changes.len(), "quota")))
+            let admin = context.admin().await?;
+            let before = values(&admin, &entity).await.ok();
+            admin.alter_client_quotas(&entity, &changes, false).await?;
+            changes.retain(|(key, rate)| {
+                before.as_ref().and_then(|set| set.get(key)) != rate.as_ref()
+            });
+            let message = match changes.len() {
+                0 => "Nothing was changed: the quotas have these values already".to_owned(),
+                count => format!("Set {}", count_of(count, "quota")),
+            };
+            let is_changed = before.map(|_| !changes.is_empty());
+            context.output.outcome(is_changed, result(&entity, &changes), message)
         }
         QuotasCommand::Delete { entity, keys } => {
             let entity = entity.entity()?;
@@ -123,9 +137,21 @@ pub(crate) async fn run(context: &Context, command: QuotasCommand) -> anyhow::Re
             }
             let changes: Vec<_> = keys.into_iter().map(|key| (key, None)).collect();
             admin.alter_client_quotas(&entity, &changes, false).await?;
-            context.output.done(format_args!("Deleted {}", count_of(changes.len(), "quota")))
+            let message = format!("Deleted {}", count_of(changes.len(), "quota"));
+            context.output.done(result(&entity, &changes), message)
         }
     }
+}
+
+fn result(entity: &ClientQuotaEntity, changes: &[(String, Option<f64>)]) -> serde_json::Value {
+    let [user, client_id, ip] = names(entity);
+    let keys = Vec::from_iter(changes.iter().map(|(key, _)| key));
+    json!({ "user": user, "client_id": client_id, "ip": ip, "quotas": keys })
+}
+
+fn names(entity: &ClientQuotaEntity) -> [Option<String>; 3] {
+    let name = |part| Some(entity.get(&part)?.clone().unwrap_or_else(|| DEFAULT.to_owned()));
+    [QuotaPart::User, QuotaPart::ClientId, QuotaPart::Ip].map(name)
 }
 
 fn rate(quota: &str, value: &str) -> anyhow::Result<f64> {
@@ -134,11 +160,7 @@ fn rate(quota: &str, value: &str) -> anyhow::Result<f64> {
 
 fn print(output: Output, described: &[ClientQuotas]) -> anyhow::Result<()> {
     let rows = described.iter().flat_map(|found| {
-        let name = |part| {
-            let name = found.entity.get(&part);
-            name.map(|name| name.clone().unwrap_or_else(|| DEFAULT.to_owned()))
-        };
-        let of = [QuotaPart::User, QuotaPart::ClientId, QuotaPart::Ip].map(name);
+        let of = names(&found.entity);
         found.values.iter().map(move |(key, value)| {
             let [user, client_id, ip] = of.clone();
             [user.into(), client_id.into(), ip.into(), key.as_str().into(), number(*value)]

@@ -1,8 +1,10 @@
 //! `ottla roles`: lists, creates and deletes roles, and changes their members.
 
+use std::collections::BTreeSet;
+
 use clap::{Args, Subcommand};
 use ottla_client::admin::Admin;
-use ottla_common::acl::AclFilter;
+use ottla_common::acl::{AclFilter, Role};
 use ottla_common::principal::Principal;
 use ottla_common::quantities::count_of;
 use ottla_common::role_requests::RoleChange;
@@ -56,27 +58,18 @@ pub(crate) struct MemberArguments {
 pub(crate) async fn run(context: &Context, command: RolesCommand) -> anyhow::Result<()> {
     let admin = context.admin().await?;
     let texts = |members: &[Principal]| members.iter().map(ToString::to_string).collect();
-    let count = |members: &[Principal]| count_of(members.len(), "member");
-    let (name, change, done) = match &command {
+    let (name, change) = match &command {
         RolesCommand::List => return list(context, &admin).await,
         RolesCommand::Create { name, members, with_acls } => {
-            let change = RoleChange::Create { members: texts(members), with_acls: *with_acls };
-            (name, change, format!("Created role {name} ({})", count(members)))
+            (name, RoleChange::Create { members: texts(members), with_acls: *with_acls })
         }
-        RolesCommand::Add(MemberArguments { name, members }) => {
-            let done = format!("Added {} to role {name}", count(members));
-            (name, RoleChange::Add(texts(members)), done)
-        }
-        RolesCommand::Remove(MemberArguments { name, members }) => {
-            let done = format!("Removed {} from role {name}", count(members));
-            (name, RoleChange::Remove(texts(members)), done)
-        }
-        RolesCommand::Set(MemberArguments { name, members }) => {
-            let done = format!("Role {name} has {}", count(members));
-            (name, RoleChange::Replace(texts(members)), done)
-        }
-        RolesCommand::Delete { name } => (name, RoleChange::Delete, format!("Deleted role {name}")),
+        RolesCommand::Add(it) => (&it.name, RoleChange::Add(texts(&it.members))),
+        RolesCommand::Remove(it) => (&it.name, RoleChange::Remove(texts(&it.members))),
+        RolesCommand::Set(it) => (&it.name, RoleChange::Replace(texts(&it.members))),
+        RolesCommand::Delete { name } => (name, RoleChange::Delete),
     };
+    let before = admin.list_roles().await.ok().and_then(|mut listing| listing.roles.remove(name));
+    let (is_changed, message) = outcome(name, &change, before.as_deref());
     for warning in change.new_members().iter().filter_map(|member| lookalike(member)) {
         eprintln!("Warning: {warning}");
     }
@@ -93,7 +86,38 @@ pub(crate) async fn run(context: &Context, command: RolesCommand) -> anyhow::Res
     {
         eprintln!("Warning: {}", namesake_warning(name));
     }
-    context.output.done(done)
+    context.output.outcome(is_changed, json!({ "role": name }), message)
+}
+
+/// Whether a change that succeeds changes a role that was `before`, and the sentence for it.
+fn outcome(name: &str, change: &RoleChange, before: Option<&Role>) -> (Option<bool>, String) {
+    let count = |members: usize| count_of(members, "member");
+    let distinct = |members: &[String]| BTreeSet::from_iter(members.iter().cloned());
+    let had = before.map(|role| BTreeSet::from_iter(role.members().map(|it| it.to_string())));
+    let unchanged = format!("Nothing was changed: role {name} has these members already");
+    match change {
+        RoleChange::Create { members, .. } => {
+            (Some(true), format!("Created role {name} ({})", count(distinct(members).len())))
+        }
+        RoleChange::Add(members) => {
+            match distinct(members).difference(&had.clone().unwrap_or_default()).count() {
+                0 => (Some(false), unchanged),
+                new => (had.map(|_| true), format!("Added {} to role {name}", count(new))),
+            }
+        }
+        RoleChange::Remove(members) => {
+            (Some(true), format!("Removed {} from role {name}", count(distinct(members).len())))
+        }
+        RoleChange::Replace(members) => {
+            let is_plain =
+                before.is_some_and(|it| it.deleted_users.is_empty() && !it.is_unreadable);
+            if is_plain && had == Some(distinct(members)) {
+                return (Some(false), unchanged);
+            }
+            (had.map(|_| true), format!("Role {name} has {}", count(distinct(members).len())))
+        }
+        RoleChange::Delete => (Some(true), format!("Deleted role {name}")),
+    }
 }
 
 async fn list(context: &Context, admin: &Admin) -> anyhow::Result<()> {

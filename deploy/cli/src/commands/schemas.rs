@@ -81,8 +81,8 @@ struct DeleteArguments {
     /// subject has the same schema ID.
     #[arg(long)]
     permanent: bool,
-    /// Do not ask for confirmation.
-    #[arg(short, long, requires = "permanent")]
+    /// Do not ask for confirmation. Only --permanent asks.
+    #[arg(short, long)]
     yes: bool,
 }
 
@@ -110,7 +110,7 @@ pub(crate) async fn run(context: &Context, arguments: SchemasArguments) -> anyho
         SchemasCommand::Diff(arguments) => diff::run(output, registry, &arguments).await,
         SchemasCommand::Compatibility { subject, set } => {
             if let Some(level) = set {
-                registry.set_compatibility(subject.as_deref(), &level).await?;
+                set_compatibility(registry, subject.as_deref(), &level).await?;
             }
             let level = registry.compatibility(subject.as_deref()).await?;
             match output.json {
@@ -120,6 +120,24 @@ pub(crate) async fn run(context: &Context, arguments: SchemasArguments) -> anyho
         }
         SchemasCommand::Import(arguments) => import::run(output, registry, &arguments).await,
     }
+}
+
+async fn set_compatibility(
+    registry: &RegistryClient,
+    subject: Option<&str>,
+    level: &str,
+) -> anyhow::Result<()> {
+    let before = registry.compatibility(subject).await;
+    registry.set_compatibility(subject, level).await?;
+    if before.is_ok_and(|before| before.eq_ignore_ascii_case(level)) {
+        eprintln!("Note: this level was in effect already");
+    }
+    if let Some(subject) = subject
+        && registry.versions(subject, false).await.is_err_and(|error| error.is_not_found())
+    {
+        eprintln!("Note: subject {} has no versions yet", printable(subject));
+    }
+    Ok(())
 }
 
 async fn list(

@@ -58,12 +58,39 @@ pub(super) fn explain(error: clap::Error, mut command: Command, line: &[OsString
             "to reset a topic's configs, run: ottla configs unset topic TOPIC KEY".to_owned()
         }
         Some(name) => format!("the {name} needs no flag; leave out {word}"),
+        None if error.kind() == ErrorKind::InvalidSubcommand
+            && let meant @ [_, ..] = &commands_meant(command, &word)[..] =>
+        {
+            format!("there is no command {word:?} here; did you mean {}?", meant.join(" or "))
+        }
         None if takes_file && !word.starts_with('-') && word.contains(['.', '/']) => {
             format!("name the file with --config {}", printable(&word))
         }
         None => return error,
     };
     command.clone().error(error.kind(), advice)
+}
+
+/// The commands that `word` stands for in other tools, or that have this name one level down.
+fn commands_meant(parent: &Command, word: &str) -> Vec<String> {
+    const NAMED_MAX: usize = 3;
+    const SYNONYMS: [&[&str]; 4] = [
+        &["describe", "get", "show", "info"],
+        &["list", "ls", "describe"],
+        &["delete", "remove", "unset", "rm", "del", "drop"],
+        &["create", "add", "set", "register", "new"],
+    ];
+    let name = |command: &Command| format!("\"{}\"", command.get_bin_name().unwrap_or_default());
+    let synonyms = SYNONYMS.into_iter().filter(|words| words.contains(&word)).flatten();
+    if let Some(found) = synonyms.filter_map(|synonym| parent.find_subcommand(synonym)).next() {
+        return vec![name(found)];
+    }
+    let word = if ["brokers", "nodes"].contains(&word) { "status" } else { word };
+    // The cluster's is the likeliest.
+    let cluster = parent.find_subcommand("cluster").and_then(|it| it.find_subcommand(word));
+    let below = parent.get_subcommands().filter_map(|command| command.find_subcommand(word));
+    let found: Vec<String> = cluster.map_or_else(|| below.map(name).collect(), |it| vec![name(it)]);
+    if found.len() > NAMED_MAX { Vec::new() } else { found }
 }
 
 /// The word after `--latest`, if it could be a list of topics.
@@ -91,6 +118,14 @@ mod tests {
             (&["topics", "alter", "t", "--config", "k=v"][..], "ottla configs set topic"),
             (&["topic", "alter", "t", "--config=k=v"], "ottla configs set topic"),
             (&["topics", "alter", "t", "--delete-config", "k"], "ottla configs unset topic"),
+            (&["status"], "\"ottla cluster status\"?"),
+            (&["health"], "\"ottla cluster health\"?"),
+            (&["brokers"], "\"ottla cluster status\"?"),
+            (&["backup"], "\"ottla coordinator backup\"?"),
+            (&["configs", "get", "topic", "t"], "\"ottla configs describe\"?"),
+            (&["configs", "delete", "topic", "t", "k"], "\"ottla configs unset\"?"),
+            (&["topics", "ls"], "\"ottla topics list\"?"),
+            (&["topcs"], "'topics'"),
             (&["sql", "from a, b", "--latest", "b"], "--latest=b"),
             (&["sql", "--latest", "a,b", "from a, b"], "--latest=a,b"),
             (&["sql", "--latest", "report.sql", "more"], "unexpected argument 'more'"),

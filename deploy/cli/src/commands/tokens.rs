@@ -71,15 +71,19 @@ pub(crate) async fn run(context: &Context, command: TokensCommand) -> anyhow::Re
             let hmac = hmac_of(&admin, &id).await?;
             // -1 asks for the brokers' default period.
             let expiry_ms = admin.renew_token(hmac, signed(period).unwrap_or(-1)).await?;
-            output.done(format_args!("Renewed token {id} until {}", time_text(expiry_ms)))
+            let expires = time_text(expiry_ms);
+            let result = json!({ "id": id, "expires": expires });
+            output.done(result, format_args!("Renewed token {id} until {expires}"))
         }
         TokensCommand::Expire { id, after } => {
             let hmac = hmac_of(&admin, &id).await?;
             // -1 expires the token at once.
             let expiry_ms = admin.expire_token(hmac, signed(after).unwrap_or(-1)).await?;
+            let expires = time_text(expiry_ms);
+            let result = json!({ "id": id, "expires": expires });
             match after {
-                Some(_) => output.done(format_args!("Token {id} expires {}", time_text(expiry_ms))),
-                None => output.done(format_args!("Expired token {id}")),
+                Some(_) => output.done(result, format_args!("Token {id} expires {expires}")),
+                None => output.done(result, format_args!("Expired token {id}")),
             }
         }
     }

@@ -13,12 +13,15 @@ use std::ffi::OsString;
 use clap::{Args, Subcommand};
 use ottla_client::admin::{Admin, NewTopic};
 use ottla_common::quantities::count_of;
+use ottla_operations::ineffective::min_in_sync;
 use ottla_operations::size_limit::RETENTION_BYTES;
 use ottla_protocol::error_code::ErrorCode;
+use serde_json::json;
 
+use crate::config_warnings;
 use crate::context::Context;
 use crate::key_values::config_pairs;
-use crate::output::Output;
+use crate::output::{Output, misuse};
 use crate::size_limit::{limit_among, print_size_limit};
 
 #[derive(Debug, Subcommand)]
@@ -127,7 +130,27 @@ fn fail_if_any(failures: &[String]) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Other tools take the number of partitions after the name.
+fn check_names(arguments: &CreateArguments) -> anyhow::Result<()> {
+    let is_count = |name: &String| name.parse::<u16>().is_ok();
+    match &arguments.topics[..] {
+        [name, count, rest @ ..]
+            if arguments.partitions < 0
+                && !is_count(name)
+                && is_count(count)
+                && rest.iter().all(is_count) =>
+        {
+            Err(misuse(format!(
+                "{count} would be a second topic; for a number of partitions, write --partitions \
+                 {count}. To create a topic of that name, name it first"
+            )))
+        }
+        _ => Ok(()),
+    }
+}
+
 async fn create(output: Output, admin: &Admin, arguments: &CreateArguments) -> anyhow::Result<()> {
+    check_names(arguments)?;
     let configs = config_pairs("--config", &arguments.config)?;
     let topics = arguments.topics.iter().map(|name| NewTopic {
         configs: configs.iter().cloned().collect(),
@@ -135,34 +158,40 @@ async fn create(output: Output, admin: &Admin, arguments: &CreateArguments) -> a
     });
     let topics: Vec<NewTopic> = topics.collect();
     let minimum = configs.iter().rfind(|(key, _)| key == "min.insync.replicas");
-    let minimum = minimum.and_then(|(_, value)| value.trim().parse::<i16>().ok());
+    let minimum = minimum.and_then(|(_, value)| value.trim().parse::<usize>().ok());
     let mut failures = Vec::new();
     let mut made = Vec::new();
-    let done = if arguments.dry_run { "Would create" } else { "Created" };
-    for (name, created) in admin.create_topics(&topics, arguments.dry_run).await? {
+    let dry_run = arguments.dry_run;
+    for (name, created) in admin.create_topics(&topics, dry_run).await? {
         match created {
             Err(error)
                 if arguments.if_not_exists
-                    && error.code() == Some(ErrorCode::TopicAlreadyExists) => {}
+                    && error.code() == Some(ErrorCode::TopicAlreadyExists) =>
+            {
+                let message = format_args!("Topic {name} exists already, and was not changed");
+                output.unchanged(json!({ "topic": name }), message)?;
+            }
             Err(error) => failures.push(error.to_string()),
             Ok(created) => {
                 let (partitions, factor) = (created.partitions, created.replication_factor);
+                let result = json!({ "topic": name, "partitions": partitions, "replication_factor": factor });
+                let verb = if dry_run { "Would create" } else { "Created" };
                 let partitions = count_of(partitions, "partition");
-                output.done(format_args!(
-                    "{done} topic {name} ({partitions}, replication factor {factor})"
-                ))?;
-                if let Some(minimum) = minimum.filter(|minimum| (1..*minimum).contains(&factor)) {
-                    eprintln!(
-                        "Warning: min.insync.replicas={minimum} exceeds the replication factor, so \
-                         {name} accepts writes with {} in sync",
-                        count_of(factor, "replica")
-                    );
+                let message =
+                    format_args!("{verb} topic {name} ({partitions}, replication factor {factor})");
+                output.outcome(Some(!dry_run), result, message)?;
+                if !dry_run {
+                    config_warnings::after_creation(admin, &name, &configs).await;
+                } else if let (Some(minimum), Ok(factor)) = (minimum, usize::try_from(factor))
+                    && let Some(warning) = min_in_sync(&name, minimum, factor)
+                {
+                    eprintln!("Warning: {}", warning.sentence);
                 }
                 made.push(name);
             }
         }
     }
-    if !arguments.dry_run && configs.iter().any(|(key, _)| key.ends_with(RETENTION_BYTES)) {
+    if !dry_run && configs.iter().any(|(key, _)| key.ends_with(RETENTION_BYTES)) {
         let made: Vec<&str> = made.iter().map(String::as_str).collect();
         print_size_limit(admin, &made, limit_among(&configs)).await;
     }

@@ -257,7 +257,7 @@ async fn find_hanging(
     if is_empty {
         return Ok(());
     }
-    output.done(
+    output.remark(
         "\"ottla transactions abort --partition TOPIC:PARTITION --start-offset OFFSET\" aborts one",
     )
 }

@@ -75,7 +75,8 @@ pub(crate) async fn run(context: &Context, command: UsersCommand) -> anyhow::Res
                      until \"ottla roles add\" or \"ottla roles remove\" names it"
                 );
             }
-            output.done(format_args!("Deleted user {}", name.escape_debug()))
+            output
+                .done(json!({ "user": name }), format_args!("Deleted user {}", name.escape_debug()))
         }
     }
 }
@@ -98,7 +99,9 @@ async fn set(context: &Context, arguments: &SetArguments) -> anyhow::Result<()> 
     match (generate, output.json) {
         (true, true) => output.value(&json!({ "user": name, "password": password.expose() })),
         (true, false) => output.line(format_args!("Password of {shown}: {}", password.expose())),
-        (false, _) => output.done(format_args!("Set the password of {shown}")),
+        (false, _) => {
+            output.done(json!({ "user": name }), format_args!("Set the password of {shown}"))
+        }
     }
 }
 

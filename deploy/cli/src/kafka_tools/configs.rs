@@ -11,12 +11,14 @@ use ottla_client::admin::{
 use ottla_client::units::config_value;
 use ottla_common::config::Settings;
 use ottla_common::kafka_client::ClientError;
+use ottla_metadata::config::unknown_key;
 use ottla_operations::configs::{self, source_name};
 
 use super::client_options::CommonArguments;
 use super::quotas::Entities;
 use super::{check_options, message_of, print};
-use crate::output::misuse;
+use crate::config_warnings;
+use crate::output::{misuse, printable};
 
 /// This tool helps to manipulate and describe entity config for a topic, client, user, broker, ip,
 /// client-metrics or group.
@@ -292,7 +294,19 @@ async fn alter(
         }
     }
     let resource = ConfigResource { kind: entity.kind, name: name.to_owned() };
-    configs::alter(admin, resource, changes).await.map_err(to_error)
+    let before = configs::describe(admin, resource.clone()).await;
+    configs::alter(admin, resource.clone(), changes.clone()).await.map_err(to_error)?;
+    let is_absent = |change: &&ConfigChange| {
+        let is_set = |entry: &ConfigEntry| entry.name == change.name && entry.is_set_on(&resource);
+        change.value.is_none() && before.as_ref().is_ok_and(|entries| !entries.iter().any(is_set))
+    };
+    for ConfigChange { name, .. } in changes.iter().filter(is_absent) {
+        let absent = || format!("{name} is not set for {resource}");
+        let reason = unknown_key(entity.noun(), name).unwrap_or_else(absent);
+        eprintln!("Warning: nothing was deleted: {}", printable(&reason));
+    }
+    config_warnings::after_change(admin, &resource, &changes).await;
+    Ok(())
 }
 
 /// The types and names of the resources with configs that flags such as `--topic` name.

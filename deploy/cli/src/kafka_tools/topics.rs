@@ -16,6 +16,7 @@ use ottla_protocol::error_code::ErrorCode;
 
 use super::client_options::CommonArguments;
 use super::{AlreadyPrinted, TopicPattern, check_options, message_of, print};
+use crate::config_warnings;
 use crate::key_values::config_pairs;
 use crate::output::{id_list, misuse, refuse};
 
@@ -205,7 +206,10 @@ async fn create_topic(arguments: &Topics, admin: &Admin) -> anyhow::Result<()> {
             Ok(())
         }
         Err(error) => Err(error.into()),
-        Ok(_) => print(format_args!("Created topic {name}.")),
+        Ok(_) => {
+            config_warnings::after_creation(admin, &name, &Vec::from_iter(topic.configs)).await;
+            print(format_args!("Created topic {name}."))
+        }
     }
 }
 

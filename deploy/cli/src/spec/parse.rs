@@ -96,7 +96,7 @@ fn known<'a>(
 fn resource(section: &str, field: &Field) -> Result<(ConfigResource, ResourceSpec), Mistake> {
     let resource = match section {
         "topics" => return Ok((ConfigResource::topic(&field.key), topic(field)?)),
-        "brokers" if field.name() == "all" => ConfigResource::all_brokers(),
+        "brokers" if ["all", "default"].contains(&&*field.name()) => ConfigResource::all_brokers(),
         "brokers" => {
             let id = field.key.parse().ok().filter(|id| *id >= 0).map(BrokerId);
             ConfigResource::broker(id.ok_or_else(|| field.mistake("expected all, or a broker ID"))?)

@@ -6,7 +6,7 @@ use ottla_client::units::config_value;
 use ottla_common::trash_requests::{RestoreOptions, TopicInTrash};
 use ottla_common::types::{BrokerId, TopicPartition};
 use ottla_operations::size_limit::{RETENTION_BYTES, SizeLimit};
-use ottla_operations::{configs, topics};
+use ottla_operations::{configs, ineffective, topics};
 use ottla_protocol::error_code::ErrorCode;
 
 use super::form::{Done, Form, Plan, effect, field, number, pairs};
@@ -49,9 +49,17 @@ pub(super) async fn create(visit: &Visit, form: &mut Form) -> Outcome<Plan> {
         admin.create_topic(&topic).await?;
         // Waits for its leaders. It exists even if that takes too long.
         let _ = topics::ensure(admin.cluster(), &topic).await;
-        Ok(Done { message: format!("Created topic {name}"), next: links::topic(&name) })
+        let set = topic.configs.iter().map(|(key, value)| ConfigChange::set(key, value));
+        let (resource, set) = (ConfigResource::topic(&name), Vec::from_iter(set));
+        let warnings = ineffective::after_change(&admin, &resource, &set).await;
+        let message = with_warnings(format!("Created topic {name}"), &warnings);
+        Ok(Done { message, next: links::topic(&name) })
     };
     Ok(Plan { effects, warning: None, command: command.text(), run: run.boxed() })
+}
+
+fn with_warnings(message: String, warnings: &[String]) -> String {
+    warnings.iter().fold(message, |message, warning| format!("{message}. Warning: {warning}"))
 }
 
 pub(super) async fn delete(visit: &Visit, form: &mut Form) -> Outcome<Plan> {
@@ -241,8 +249,9 @@ pub(super) async fn set_config(visit: &Visit, form: &mut Form) -> Outcome<Plan> 
         *warning = format!("{warning} Note that {}{excess}.", limit.summary());
     }
     let run = async move {
-        configs::alter(&admin, resource, vec![change]).await?;
-        Ok(Done { message: format!("Set {key} to {value}"), next })
+        configs::alter(&admin, resource.clone(), vec![change.clone()]).await?;
+        let warnings = ineffective::after_change(&admin, &resource, &[change]).await;
+        Ok(Done { message: with_warnings(format!("Set {key} to {value}"), &warnings), next })
     };
     Ok(Plan { effects, warning, command: command.text(), run: run.boxed() })
 }

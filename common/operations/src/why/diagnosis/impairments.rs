@@ -9,8 +9,9 @@ use crate::why::evidence::{Evidence, names};
 use crate::why::words::{brokers, capital, command};
 
 pub(super) const BEYOND_REPAIR: &str = "Copy the damaged file, and check the disk. Then move the \
-    consumers past these offsets, or give the records up by restarting the partition's brokers. \
-    If they include a transaction's marker, read_committed consumers may get the wrong outcome.";
+    consumers past these offsets, or give the records up by restarting the partition's brokers one \
+    at a time. If they include a transaction's marker, read_committed consumers may have to wait \
+    until you decide its outcome.";
 
 fn reports(evidence: &Evidence) -> impl Iterator<Item = (i32, &HistoryReport)> {
     let brokers = evidence.brokers.iter().filter(|(id, _)| evidence.depends_on(**id));

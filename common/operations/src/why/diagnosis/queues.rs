@@ -140,3 +140,17 @@ pub(super) fn add_warnings(evidence: &Evidence, to: &mut Finding) {
     let own: BTreeSet<&String> = warnings.filter(|warning| warning.starts_with(&start)).collect();
     own.into_iter().for_each(|warning| to.now(format!("A broker warns: {warning}")));
 }
+
+/// A dead-letter topic that cannot be written. The brokers' warning alone is no problem: it stays
+/// after a repair, until the next dead letter.
+pub(super) fn dead_letters(evidence: &Evidence) -> Option<Finding> {
+    let setting = evidence.ineffective.iter().find(|setting| setting.drops_dead_letters)?;
+    let sentence = capital(&format!(
+        "{} drops the records that it rejects or cannot deliver: {}.",
+        evidence.subject, setting.sentence
+    ));
+    let next_step = "Correct the topic or the group's config. The source topic still has the \
+                     dropped records, until retention deletes them.";
+    let line = command("configs describe group {}", &[evidence.group_name()?]);
+    Some(Finding::of(Cause::DeadLetters, sentence).advise(next_step, line))
+}

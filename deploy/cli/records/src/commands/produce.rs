@@ -13,7 +13,8 @@ mod sender;
 mod transactions;
 
 use std::borrow::Cow;
-use std::io::IsTerminal;
+use std::fs::File;
+use std::io::{IsTerminal, Read as _};
 use std::path::PathBuf;
 
 use anyhow::{Context as _, anyhow};
@@ -32,6 +33,7 @@ use crate::context::Context;
 use crate::flag_values::timestamp_ms;
 use crate::key_values::pairs;
 use crate::output::{Output, misuse, refuse};
+use crate::packed;
 use crate::waiting::announced;
 use lines::Lines;
 use placement::Placement;
@@ -139,6 +141,24 @@ impl ProduceArguments {
         Ok(is_json)
     }
 
+    /// Whether input that does not look like lines of text is a mistake.
+    fn expects_text(&self) -> bool {
+        !self.whole && self.delimiter.is_none() && self.input_format != Some(InputFormat::Lines)
+    }
+
+    /// Refuses a compressed file before the first record is written. Pipes can be read only once,
+    /// so they are checked as they are read.
+    fn check_files(&self) -> anyhow::Result<()> {
+        for file in self.files.iter().filter(|file| self.expects_text() && file.is_file()) {
+            let (name, mut start) = (file.display().to_string(), Vec::new());
+            File::open(file)
+                .and_then(|file| file.take(packed::START_SIZE as u64).read_to_end(&mut start))
+                .with_context(|| format!("cannot read {name}"))?;
+            packed::check(&name, &start).map_err(with_whole)?;
+        }
+        Ok(())
+    }
+
     fn key<'a>(&self, text: Option<&'a [u8]>) -> anyhow::Result<Option<Cow<'a, [u8]>>> {
         let encoding = self.key_encoding.unwrap_or_default();
         text.map(|text| encoding.read(text).map_err(|reason| anyhow!("the key: {reason}")))
@@ -227,6 +247,7 @@ pub(crate) async fn run(context: &Context, arguments: &ProduceArguments) -> anyh
     let key = arguments.key(arguments.key.as_deref().map(str::as_bytes));
     let key = key.map_err(|error| misuse(format!("{error:#}")))?;
     let options = arguments.transactions.apply(arguments.sending.options())?;
+    arguments.check_files()?;
     let topic = &arguments.topic;
     // Asked on a connection that creates no topics, so that we can report a creation below.
     let cluster = context.cluster().await?;
@@ -260,6 +281,10 @@ pub(crate) async fn run(context: &Context, arguments: &ProduceArguments) -> anyh
         report(context.output, topic, &sender)?;
     }
     sent.map_err(with_advice)
+}
+
+fn with_whole(error: anyhow::Error) -> anyhow::Error {
+    anyhow!("{error}, or write it as one record with --whole")
 }
 
 /// Waits for the first input, and says so: a forgotten pipe or file must not look like a hang.

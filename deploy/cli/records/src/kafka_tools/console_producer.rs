@@ -128,6 +128,7 @@ async fn send_lines(
     let mut chunks = Chunks::open(Vec::new(), Delimiter::Line);
     let mut number = 0_u64;
     while let Some(chunk) = chunks.next().await? {
+        chunk.check_is_text()?;
         for text in chunk.records() {
             number += 1;
             let line = reader.parse(text, number)?;

@@ -42,9 +42,9 @@ impl Outcome {
             bail!("found {}", count_of(problems.len(), "problem"));
         }
         match self.returned.as_deref() {
-            Some([]) => output.done("These directories are Kafka's already.")?,
+            Some([]) => output.remark("These directories are Kafka's already.")?,
             Some(ids) => {
-                output.done(format!("Gave the directories of {} back to Kafka.", nodes(ids)))?
+                output.remark(format!("Gave the directories of {} back to Kafka.", nodes(ids)))?
             }
             None => {}
         }
@@ -52,7 +52,7 @@ impl Outcome {
             self.returned.is_some() && progress.phase == AdoptionPhase::Collecting
         };
         let progress = self.progress.iter().filter(|progress| !is_cancelled(progress));
-        progress.map(next_step).try_for_each(|step| output.done(step))
+        progress.map(next_step).try_for_each(|step| output.remark(step))
     }
 }
 

@@ -15,7 +15,7 @@ use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::fetch::FetchRequest;
 use ottla_protocol::messages::fetch::response::PartitionData;
 use ottla_protocol::record_batch::batches;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use crate::context::Context;
@@ -35,7 +35,8 @@ struct Difference<'a> {
     is_transient: bool,
 }
 
-pub(super) async fn run(context: &Context, client: &Client) -> anyhow::Result<()> {
+/// Returns the result for --json, if no partition differs.
+pub(super) async fn run(context: &Context, client: &Client) -> anyhow::Result<Value> {
     let (mut adopted, cluster) = (adopted_logs(client).await?, context.cluster().await?);
     let served_id = cluster.refresh_all().await?.cluster_id.clone().unwrap_or_default();
     let cluster_id = &adopted.cluster_id;
@@ -65,17 +66,18 @@ fn expectation(log: &AdoptedLog) -> (String, i32, i64) {
     (log.topic.clone(), log.partition, log.requested_start)
 }
 
-fn print_equal(context: &Context, adopted: &AdoptedLogs) -> anyhow::Result<()> {
+fn print_equal(context: &Context, adopted: &AdoptedLogs) -> anyhow::Result<Value> {
     let all = count_of(adopted.logs.len(), "partition");
-    context.output.done(format!("Compared {all} with what Kafka left: all are equal."))?;
+    context.output.remark(format!("Compared {all} with what Kafka left: all are equal."))?;
     let is_trimmed = |log: &&AdoptedLog| log.starts.iter().any(|it| *it < log.requested_start);
-    match adopted.deleted + adopted.logs.iter().filter(is_trimmed).count() {
-        0 => Ok(()),
-        count => context.output.done(format!(
+    let trimmed = adopted.deleted + adopted.logs.iter().filter(is_trimmed).count();
+    if trimmed > 0 {
+        context.output.remark(format!(
             "Clients have deleted records of {} since; those were not compared.",
-            count_of(count, "partition")
-        )),
+            count_of(trimmed, "partition")
+        ))?;
     }
+    Ok(json!({ "equal_partitions": adopted.logs.len(), "trimmed_partitions": trimmed }))
 }
 
 async fn differences<'a>(

@@ -48,7 +48,7 @@ pub(crate) async fn run(context: &Context, arguments: &BalanceArguments) -> anyh
         let summary = summary.context("the controller has returned no plan")?;
         show(output, arguments, &summary)?;
         if !summary.is_empty() {
-            output.done("Nothing was changed; --execute carries the plan out")?;
+            output.notice("Nothing was changed; --execute carries the plan out")?;
         }
         return Ok(());
     }
@@ -96,9 +96,11 @@ async fn execute(
         return Ok(());
     }
     follow(output, admin).await?;
-    let Some(summary) = summary else { return output.done("The balancing is complete") };
+    let Some(summary) = summary else {
+        return output.done(json!({ "state": "complete" }), "The balancing is complete");
+    };
     let brokers = scope(&summary);
-    output.done(if summary.leaves_uneven_bytes {
+    output.remark(if summary.leaves_uneven_bytes {
         format!("Balanced {brokers} in part; run this again to even out the bytes")
     } else if summary.lack_of_room.is_some() {
         format!("Balanced {brokers} as far as its disks allow")
@@ -141,10 +143,10 @@ fn show(
     }
     let brokers = scope(summary).replacen("the", "The", 1);
     match (summary.is_empty(), &summary.lack_of_room) {
-        (true, None) => output.done(format_args!("{brokers} is balanced: nothing to move")),
+        (true, None) => output.remark(format_args!("{brokers} is balanced: nothing to move")),
         (true, Some(_)) => output
-            .done(format_args!("{brokers} is as balanced as its disks allow: nothing to move")),
-        (false, _) => output.done(format_args!(
+            .remark(format_args!("{brokers} is as balanced as its disks allow: nothing to move")),
+        (false, _) => output.remark(format_args!(
             "Plan: move {} ({}), change {}",
             count_of(summary.moves, "replica"),
             size_text(summary.moved_bytes as f64),
@@ -219,9 +221,9 @@ async fn follow(output: Output, admin: &Admin) -> anyhow::Result<()> {
     }
     bar.finish_and_clear();
     if report.plan.total.partitions > 0 {
-        output.done(format_args!("Moved {}", progress_text(&report)))?;
+        output.remark(format_args!("Moved {}", progress_text(&report)))?;
     }
-    output.done("Electing the preferred leaders")?;
+    output.remark("Electing the preferred leaders")?;
     while report.plan.is_running() {
         report = watch.next().await?;
     }

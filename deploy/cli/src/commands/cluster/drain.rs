@@ -9,7 +9,7 @@ use ottla_common::quantities::count_of;
 use ottla_common::types::BrokerId;
 use ottla_moves::requests::MoveRequest;
 use ottla_operations::{drain, moves};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::moves::{PlanWatch, until_reverted};
 use crate::commands::coordinator;
@@ -31,17 +31,13 @@ pub(crate) async fn drain(
             let state = if left.is_some() { "draining" } else { "drained" };
             let replicas_left = left.unwrap_or(0);
             let row = json!({ "broker": broker.0, "state": state, "replicas_left": replicas_left });
-            print_json(context.output, &row)
+            if context.output.json { context.output.value(&row) } else { Ok(()) }
         }
         Ok(()) = tokio::signal::ctrl_c() => {
             eprintln!("The controller continues; \"ottla cluster undrain {broker}\" stops it");
             Err(Interrupted.into())
         }
     }
-}
-
-fn print_json(output: Output, value: &Value) -> anyhow::Result<()> {
-    if output.json { output.value(value) } else { Ok(()) }
 }
 
 /// Fails for an unknown broker: one that is not registered and has neither replicas nor configs.
@@ -74,14 +70,14 @@ async fn move_replicas(
     if let Some(report) = reply.plan(Goal::Drain(broker)).filter(|report| report.plan.is_running())
     {
         let held = report.left().partitions;
-        output.done(format_args!("Moving {} off broker {broker}", count_of(held, "replica")))?;
+        output.remark(format_args!("Moving {} off broker {broker}", count_of(held, "replica")))?;
         let subject = || format!("the replicas to leave broker {broker}");
         if !waits {
             return Ok(Some(held));
         }
         announced(subject, wait(output, admin, broker)).await?;
     } else {
-        output.done(format_args!("Broker {broker} has no replicas"))?;
+        output.remark(format_args!("Broker {broker} has no replicas"))?;
     }
     Ok(None)
 }
@@ -90,12 +86,19 @@ async fn move_replicas(
 pub(crate) async fn undrain(context: &Context, broker: BrokerId) -> anyhow::Result<()> {
     let admin = context.admin().await?;
     ensure_known(context, &admin, broker).await?;
+    // Only a running broker can tell.
+    let was_open = drain::is_up(&admin, broker).await?
+        && drain::has_cordon(&admin, broker).await.is_ok_and(|has_cordon| !has_cordon);
     let reply = drain::undo(&admin, broker).await?;
     if reply.plan(Goal::Drain(broker)).is_some_and(|report| report.moving > 0) {
         until_reverted(&admin).await?;
     }
-    print_json(context.output, &json!({ "broker": broker.0, "state": "undrained" }))?;
-    context.output.done(format_args!("Broker {broker} accepts new replicas again"))
+    let result = json!({ "broker": broker.0, "state": "undrained" });
+    let message = match was_open {
+        true => format!("Nothing was changed: broker {broker} is not drained"),
+        false => format!("Broker {broker} accepts new replicas again"),
+    };
+    context.output.outcome(Some(!was_open), result, message)
 }
 
 /// Drains a broker and, once it is stopped, removes its registration and its configs.
@@ -128,11 +131,11 @@ async fn wait(output: Output, admin: &Admin, broker: BrokerId) -> anyhow::Result
     loop {
         let report = watch.next().await?;
         if !report.plan.is_running() {
-            return output.done(format_args!("Broker {broker} is drained"));
+            return output.remark(format_args!("Broker {broker} is drained"));
         }
         let held = report.progress.as_ref().map(|progress| progress.left.partitions);
         if let Some(held) = held.filter(|held| *held > 0 && printed != Some(*held)) {
-            output.done(format_args!("{} left on broker {broker}", count_of(held, "replica")))?;
+            output.remark(format_args!("{} left on broker {broker}", count_of(held, "replica")))?;
             printed = Some(held);
         }
         watch.news(&report).iter().for_each(|line| eprintln!("{line}"));

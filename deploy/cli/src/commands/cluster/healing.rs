@@ -26,11 +26,12 @@ pub(super) async fn pause(output: Output, admin: &Admin, for_ms: u64) -> anyhow:
     if reply.plans.iter().any(|report| report.plan.goal.is_healing() && report.moving > 0) {
         reply = until_reverted(admin).await?;
     }
-    if output.json {
-        return output.value(&json!({ "paused_for_ms": for_ms }));
-    }
     let time = duration_text(for_ms);
-    output.done(format_args!("Paused healing for {time}; \"ottla cluster resume\" ends that"))?;
+    let message = format_args!("Paused healing for {time}; \"ottla cluster resume\" ends that");
+    output.done(json!({ "paused_for_ms": for_ms }), message)?;
+    if reply.healing.mode != HealingMode::On {
+        eprintln!("Note: healing moves nothing anyway without cluster.healing=on");
+    }
     for report in reply.plans.iter().filter(|report| report.plan.is_running()) {
         let goal = report.plan.goal;
         eprintln!("Warning: {goal} continues; \"ottla cluster moves --cancel\" stops it");
@@ -39,11 +40,13 @@ pub(super) async fn pause(output: Output, admin: &Admin, for_ms: u64) -> anyhow:
 }
 
 pub(super) async fn resume(output: Output, admin: &Admin) -> anyhow::Result<()> {
+    let was_paused = ask(admin, MoveRequest::Status).await?.healing.pause_left_ms.is_some();
     ask(admin, MoveRequest::Resume).await?;
-    if output.json {
-        return output.value(&json!({ "paused_for_ms": null }));
+    let result = json!({ "paused_for_ms": null });
+    match was_paused {
+        true => output.done(result, "Healing is not paused any more"),
+        false => output.unchanged(result, "Nothing was changed: healing is not paused"),
     }
-    output.done("Healing is not paused any more")
 }
 
 /// Prints nothing with `--json`.

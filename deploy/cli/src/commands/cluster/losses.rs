@@ -50,8 +50,9 @@ pub(crate) async fn run(
     output.rows(head, rows)?;
     let partitions = count_of(open.len(), "partition");
     match (acknowledge, open.is_empty()) {
-        (true, _) => output.done(format_args!("Acknowledged the losses of {partitions}")),
-        (false, false) => output.done("Add --acknowledge once you have dealt with these losses"),
+        (true, true) => output.notice("Nothing was changed: no loss is unacknowledged"),
+        (true, false) => output.remark(format_args!("Acknowledged the losses of {partitions}")),
+        (false, false) => output.remark("Add --acknowledge once you have dealt with these losses"),
         (false, true) => Ok(()),
     }
 }

@@ -48,7 +48,7 @@ pub(crate) async fn run(
     let before = ask(admin, MoveRequest::Status).await?;
     let running = before.plans.iter().map(|report| &report.plan).filter(|plan| plan.is_running());
     if running.clone().next().is_none() {
-        output.done("No drain or balancing is in progress")?;
+        output.notice("No drain or balancing is in progress")?;
     }
     if !arguments.cancel {
         print(output, &before, &|_| true)?;
@@ -60,7 +60,7 @@ pub(crate) async fn run(
     healing::print(output, &after)?;
     for plan in running.filter(|plan| plan.has_cordon) {
         if let Goal::Drain(id) = plan.goal {
-            output.done(format_args!(
+            output.remark(format_args!(
                 "Broker {id} gets no new replicas until \"ottla cluster undrain {id}\""
             ))?;
         }

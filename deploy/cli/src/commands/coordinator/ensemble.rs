@@ -14,7 +14,7 @@ use ottla_common::coordination::protocol::admin::{
 use ottla_common::quantities::{count_text, size_text};
 use ottla_common::types::{MemberId, Zxid};
 use ottla_coordinator::config::members::MEMBER_IDS;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::ensemble_client::EnsembleClient;
@@ -237,9 +237,21 @@ pub(crate) async fn add(context: &Context, arguments: AddArguments) -> anyhow::R
     };
     let mut ensemble = arguments.auth.open(context).await?;
     let at_leader = ensemble.members_at(ensemble.known.leader_id).await;
-    check_addresses(id, &member, &at_leader.as_ref().unwrap_or(&ensemble.known).members)?;
-    ensemble.send_to_leader(AdminRequest::AddMember { id, member }).await?;
-    context.output.done(format_args!("Added member {id}"))
+    let members = &at_leader.as_ref().unwrap_or(&ensemble.known).members;
+    check_addresses(id, &member, members)?;
+    let (before, output) = (members.get(&id).cloned(), context.output);
+    let result = json!({ "member": id.to_string() });
+    ensemble.send_to_leader(AdminRequest::AddMember { id, member: member.clone() }).await?;
+    let Some(before) = before else {
+        return output.done(result, format_args!("Added member {id}"));
+    };
+    if (before.is_learner && !before.rejoining) != member.is_learner {
+        let role = role_of(&before);
+        eprintln!(
+            "Warning: member {id} stays a {role}; to change that, remove it and add it again"
+        );
+    }
+    output.done(result, format_args!("Changed the addresses of member {id}"))
 }
 
 /// Fails for an address of another member: the ensemble would count a voter that does not exist.
@@ -277,7 +289,7 @@ pub(crate) async fn remove(context: &Context, arguments: RemoveArguments) -> any
     let id = MemberId(arguments.id);
     let mut ensemble = arguments.auth.open(context).await?;
     ensemble.send_to_leader(AdminRequest::RemoveMember { id }).await?;
-    context.output.done(format_args!("Removed member {id}"))
+    context.output.done(json!({ "member": id.to_string() }), format_args!("Removed member {id}"))
 }
 
 pub(crate) async fn transfer_leader(
@@ -287,14 +299,13 @@ pub(crate) async fn transfer_leader(
     let to = arguments.to.map(MemberId);
     let mut ensemble = arguments.auth.open(context).await?;
     let from = ensemble.send_to_leader(AdminRequest::TransferLeadership { to }).await?;
-    match to {
-        Some(to) => {
-            context.output.done(format_args!("Transferring leadership from member {from} to {to}"))
-        }
-        None => {
-            context.output.done(format_args!("Transferring leadership away from member {from}"))
-        }
-    }
+    let result = json!({ "from": from.to_string(), "to": to.map(|to| to.to_string()) });
+    let message = match to {
+        Some(to) if to == from => format!("Nothing was changed: member {to} leads already"),
+        Some(to) => format!("Transferring leadership from member {from} to {to}"),
+        None => format!("Transferring leadership away from member {from}"),
+    };
+    context.output.outcome(Some(to != Some(from)), result, message)
 }
 
 pub(crate) async fn snapshot(
@@ -308,7 +319,8 @@ pub(crate) async fn snapshot(
     };
     for id in ids {
         ensemble.send(id, AdminRequest::TakeSnapshot).await?;
-        context.output.done(format_args!("Member {id} is writing a snapshot"))?;
+        let result = json!({ "member": id.to_string() });
+        context.output.done(result, format_args!("Member {id} is writing a snapshot"))?;
     }
     print_missing(&ensemble);
     Ok(())
@@ -353,7 +365,7 @@ pub(crate) async fn verify(context: &Context) -> anyhow::Result<()> {
         if silent > 0 || !ensemble.missing.is_empty() {
             bail!("{} members agree, but not all members answered", digests.len());
         }
-        return context.output.done(format_args!("All {} members agree", digests.len()));
+        return context.output.remark(format_args!("All {} members agree", digests.len()));
     }
     print_missing(&ensemble);
     bail!(

@@ -16,6 +16,7 @@ use ottla_coordinator::consensus::raft::{Member, MemberRole, Membership};
 use ottla_coordinator::requests::configured::addition;
 use ottla_coordinator::server::membership_of;
 use ottla_coordinator::tree::Tree;
+use serde_json::json;
 
 use super::backup_file::BackupFile;
 use super::ensemble::AuthArguments;
@@ -130,7 +131,7 @@ fn print_created(
     // A relative `data.dir` names another folder for a server that starts elsewhere.
     let dir = std::path::absolute(dir)?;
     if output.json {
-        return output.value(&serde_json::json!({
+        return output.value(&json!({
             "cluster_id": new.cluster_id.to_string(),
             "member": id,
             "dir": dir.display().to_string(),
@@ -185,13 +186,20 @@ pub(crate) async fn backup(context: &Context, arguments: BackupArguments) -> any
     }
     let cluster_id = ensemble.known.cluster_id.as_deref().and_then(|id| id.parse().ok());
     let written = BackupFile::new(&file, cluster_id).write(ensemble.client(id)?).await?;
-    context.output.done(format_args!(
-        "Backed up {} nodes as of zxid {} to {} ({})",
-        written.nodes,
-        written.zxid,
-        file.display(),
-        size_text(written.size as f64)
-    ))
+    let result = json!({
+        "file": file.display().to_string(), "zxid": written.zxid, "nodes": written.nodes,
+        "size": written.size,
+    });
+    context.output.done(
+        result,
+        format_args!(
+            "Backed up {} nodes as of zxid {} to {} ({})",
+            written.nodes,
+            written.zxid,
+            file.display(),
+            size_text(written.size as f64)
+        ),
+    )
 }
 
 /// Creates a new ensemble from a backup.

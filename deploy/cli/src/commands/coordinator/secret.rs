@@ -4,6 +4,7 @@
 use anyhow::Context as _;
 use ottla_common::cluster_tree::InterBrokerSecret;
 use ottla_common::coordination::client::Client;
+use serde_json::json;
 
 use crate::output::Output;
 
@@ -18,5 +19,5 @@ pub(crate) async fn rotate(output: Output, client: &Client) -> anyhow::Result<()
     };
     let written = client.set(path, new.encode(), Some(stat.version)).await;
     written.with_context(|| format!("cannot write {path}"))?;
-    output.done(format_args!("Replaced the inter-broker secret"))
+    output.done(json!({ "path": path }), "Replaced the inter-broker secret")
 }

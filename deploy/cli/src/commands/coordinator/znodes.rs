@@ -14,7 +14,7 @@ use crate::output::Output;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ZnodeCommand {
-    /// List the children of a znode.
+    /// List the children of a znode. With --json, each line is a string.
     Ls {
         /// The znode's path.
         #[arg(default_value = "/")]
@@ -106,7 +106,8 @@ pub(crate) async fn run(
         }
         ZnodeCommand::Set { path, data, version } => {
             let stat = client.set(&path, read_data(&data)?, version).await?;
-            output.done(format_args!("Set {path} (version {})", stat.version))
+            let result = json!({ "path": path, "version": stat.version });
+            output.done(result, format_args!("Set {path} (version {})", stat.version))
         }
         ZnodeCommand::Create(arguments) => create(output, client, &arguments).await,
         ZnodeCommand::Delete { path, recursive, version } => {
@@ -118,7 +119,7 @@ pub(crate) async fn run(
                 let hint = if has_children { "; --recursive deletes them too" } else { "" };
                 bail!("{error}{hint}");
             }
-            output.done(format_args!("Deleted {path}"))
+            output.done(json!({ "path": path }), format_args!("Deleted {path}"))
         }
         ZnodeCommand::Watch { path, snapshot, max_changes } => {
             watch(output, client, &path, snapshot, max_changes).await

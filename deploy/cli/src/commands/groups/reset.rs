@@ -11,7 +11,7 @@ use ottla_operations::offset_reset::{
 };
 use serde_json::json;
 
-use crate::offsets_file::OffsetsFile;
+use crate::offsets_file::{NO_CHANGE, OffsetsFile};
 use crate::output::{Output, misuse};
 use crate::partitions::selected_partitions;
 
@@ -34,8 +34,9 @@ pub(crate) struct ResetArguments {
         value_parser = parse_target
     )]
     to: Option<Target>,
-    /// Read the new offsets from a CSV file with lines of [group,]topic,partition,offset. They are
-    /// set as they are, even if the partition does not have them.
+    /// Read the new offsets from a file: the output of "ottla groups offsets" or "ottla lag", with
+    /// or without --json, or CSV with lines of [group,]topic,partition,offset. They are set as they
+    /// are, even if the partition does not have them.
     #[arg(long, value_name = "FILE", conflicts_with = "to")]
     from_file: Option<PathBuf>,
     /// Create a share group if the group does not exist, and not a consumer group.
@@ -117,8 +118,11 @@ pub(crate) async fn run(
     )?;
     eprintln!("With these offsets the group {movement}");
     match arguments.execute {
+        true if new.iter().all(|(name, offset)| committed.get(name) == Some(offset)) => {
+            output.notice(format_args!("{NO_CHANGE}: the group has these offsets already"))
+        }
         true => Ok(()),
-        false => output.done("Nothing was changed; run it again with --execute"),
+        false => output.notice(format_args!("{NO_CHANGE}; run it again with --execute")),
     }
 }
 

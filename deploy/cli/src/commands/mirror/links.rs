@@ -86,9 +86,8 @@ pub(super) async fn create(
     let source = settings.bootstrap.join(",");
     let request = MirrorRequest::Create { name: name.clone(), settings, reverse: false };
     connect_source(&context.admin().await?, &request).await?;
-    context
-        .output
-        .done(format_args!("Created mirror {name}; the brokers now copy from {source}"))?;
+    let message = format_args!("Created mirror {name}; the brokers now copy from {source}");
+    context.output.done(json!({ "mirror": name, "source": source }), message)?;
     advise_to_watch(context, name)
 }
 
@@ -149,22 +148,48 @@ pub(super) async fn alter(
         }
     }
     let has_patterns = change.topics.is_some();
+    let mut after = settings.clone();
+    change.apply(&mut after);
+    // The brokers do not show the credentials.
+    let is_same = after == settings && change.properties.is_none();
     connect_source(&admin, &MirrorRequest::Alter { name: name.clone(), change }).await?;
+    let result = json!({ "mirror": name });
+    if is_same {
+        let message = format_args!("Nothing was changed: mirror {name} has these settings already");
+        return context.output.unchanged(result, message);
+    }
     let note = if has_patterns { "; topics that it copies already stay in it" } else { "" };
-    context.output.done(format_args!("Changed mirror {name}{note}"))?;
+    context.output.done(result, format_args!("Changed mirror {name}{note}"))?;
     advise_to_watch(context, name)
 }
 
+async fn is_paused(admin: &Admin, name: &str) -> Option<bool> {
+    let links = admin.list_mirrors().await.ok()?;
+    Some(links.iter().find(|link| link.name == name)?.is_paused)
+}
+
 pub(super) async fn pause(context: &Context, name: &str) -> anyhow::Result<()> {
-    context.admin().await?.change_mirror(&MirrorRequest::Pause { name: name.to_owned() }).await?;
-    context.output.done(format_args!("Paused mirror {name}"))?;
+    let admin = context.admin().await?;
+    let was_paused = is_paused(&admin, name).await;
+    admin.change_mirror(&MirrorRequest::Pause { name: name.to_owned() }).await?;
+    let message = match was_paused {
+        Some(true) => format!("Nothing was changed: mirror {name} is paused already"),
+        _ => format!("Paused mirror {name}"),
+    };
+    context.output.outcome(was_paused.map(|was| !was), json!({ "mirror": name }), message)?;
     let text = "Continue before the source deletes records that are not copied yet.";
     print_step(context, &NextStep { text, command: format!("mirror resume {name}") })
 }
 
 pub(super) async fn resume(context: &Context, name: &str) -> anyhow::Result<()> {
-    context.admin().await?.change_mirror(&MirrorRequest::Resume { name: name.to_owned() }).await?;
-    context.output.done(format_args!("Resumed mirror {name}"))?;
+    let admin = context.admin().await?;
+    let was_paused = is_paused(&admin, name).await;
+    admin.change_mirror(&MirrorRequest::Resume { name: name.to_owned() }).await?;
+    let message = match was_paused {
+        Some(false) => format!("Mirror {name} was not paused; any stopped partitions try again"),
+        _ => format!("Resumed mirror {name}"),
+    };
+    context.output.outcome(was_paused, json!({ "mirror": name }), message)?;
     advise_to_watch(context, name)
 }
 
@@ -202,5 +227,6 @@ pub(super) async fn delete(
         }
     }
     admin.change_mirror(&MirrorRequest::Delete { name: name.to_owned() }).await?;
-    context.output.done(format_args!("Deleted mirror {name}; its topics stay as ordinary ones"))
+    let message = format_args!("Deleted mirror {name}; its topics stay as ordinary ones");
+    context.output.done(json!({ "mirror": name }), message)
 }

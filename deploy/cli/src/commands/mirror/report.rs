@@ -44,7 +44,7 @@ pub(super) fn command_line(context: &Context, step: &NextStep) -> String {
 
 pub(super) fn print_step(context: &Context, step: &NextStep) -> anyhow::Result<()> {
     let (next, command) = (paint(Color::Bold, "Next:"), command_line(context, step));
-    context.output.done(format_args!("\n{next} {}\n  {}", step.text, printable(&command)))
+    context.output.remark(format_args!("\n{next} {}\n  {}", step.text, printable(&command)))
 }
 
 pub(super) fn warn_of(mismatches: &[&Mismatch]) {

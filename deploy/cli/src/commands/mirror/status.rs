@@ -72,7 +72,7 @@ pub(super) async fn list(context: &Context) -> anyhow::Result<()> {
 }
 
 fn print_none(context: &Context) -> anyhow::Result<()> {
-    context.output.done("This cluster has no mirrors")?;
+    context.output.remark("This cluster has no mirrors")?;
     let command = "mirror create NAME --from HOST:PORT".to_owned();
     print_step(context, &NextStep { text: "Copy another cluster into this one.", command })
 }
@@ -139,7 +139,7 @@ async fn watch(
         let links =
             admin.describe_mirrors(arguments.mirror.as_deref(), arguments.partitions).await?;
         // Moves the cursor to the top left and clears the screen.
-        output.done(if clears { "\x1b[H\x1b[J" } else { "" })?;
+        output.remark(if clears { "\x1b[H\x1b[J" } else { "" })?;
         print_all(context, &links, if clears { WATCHED_ROWS_MAX } else { usize::MAX })?;
         if clears {
             output.line(paint(Color::Dim, "\nq quits"))?;

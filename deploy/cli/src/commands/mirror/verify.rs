@@ -99,7 +99,7 @@ pub(super) async fn run(
         "mirror {name} does not equal its source: {}",
         summary(&doubts)
     );
-    output.done(match total.equal_records {
+    output.remark(match total.equal_records {
         0 => "No record was compared.".to_owned(),
         _ if lacked > 0 => "No difference was found in the records that the copy has.".to_owned(),
         _ => paint(Color::Green, "No difference was found."),

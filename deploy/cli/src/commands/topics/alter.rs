@@ -8,6 +8,7 @@ use ottla_common::quantities::count_of;
 use ottla_operations::reassignment::{self, Counts, PROGRESS_PAUSE, Plan};
 use ottla_operations::topics::add_partitions;
 use ottla_operations::{configs, replication_factor};
+use serde_json::json;
 
 use crate::output::Output;
 use crate::size_limit::print_size_limit;
@@ -40,7 +41,8 @@ pub(crate) async fn run(
     let topic = &arguments.topic;
     if let Some(partitions) = arguments.partitions {
         add_partitions(admin, topic, partitions, None).await?;
-        output.done(format_args!("Topic {topic} now has {partitions} partitions"))?;
+        let result = json!({ "topic": topic, "partitions": partitions });
+        output.done(result, format_args!("Topic {topic} now has {partitions} partitions"))?;
         print_size_limit(admin, &[topic], None).await;
     }
     match arguments.replication_factor {
@@ -62,8 +64,10 @@ async fn change_factor(
         "replicas of {topic} are being moved; wait until \"ottla cluster status\" shows none"
     );
     let plan = replication_factor::plan(admin, topic, factor).await?;
+    let result = |is_complete: bool| json!({ "topic": topic, "replication_factor": factor, "complete": is_complete });
     if plan.partitions.is_empty() {
-        return output.done(format_args!("Topic {topic} has replication factor {factor} already"));
+        let message = format_args!("Topic {topic} has replication factor {factor} already");
+        return output.unchanged(result(true), message);
     }
     let configs = configs::describe(admin, ConfigResource::topic(topic)).await?;
     let minimum = configs.iter().find(|entry| entry.name == "min.insync.replicas");
@@ -76,12 +80,13 @@ async fn change_factor(
     }
     reassignment::start(admin, &plan).await?;
     let partitions = count_of(plan.partitions.len(), "partition");
-    output.done(format_args!("Changing the replicas of {partitions}"))?;
+    let begun = format!("Changing the replicas of {partitions}");
     if arguments.no_wait {
-        return Ok(());
+        return output.done(result(false), begun);
     }
+    output.remark(begun)?;
     announced(|| "the replicas to be in sync".to_owned(), wait(output, admin, &plan)).await?;
-    output.done(format_args!("Topic {topic} now has replication factor {factor}"))?;
+    output.done(result(true), format_args!("Topic {topic} now has replication factor {factor}"))?;
     print_size_limit(admin, &[topic], None).await;
     Ok(())
 }
@@ -95,7 +100,7 @@ async fn wait(output: Output, admin: &Admin, plan: &Plan) -> anyhow::Result<()> 
             return Ok(());
         }
         if std::mem::replace(&mut printed, done) != done {
-            output.done(format_args!("Changed {done} of {partitions}"))?;
+            output.remark(format_args!("Changed {done} of {partitions}"))?;
         }
         tokio::time::sleep(PROGRESS_PAUSE).await;
     }

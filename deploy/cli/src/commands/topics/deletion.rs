@@ -11,7 +11,7 @@ use ottla_common::quantities::{count_of, size_text};
 use ottla_common::trash_requests::{RestoreOptions, TopicInTrash};
 use ottla_common::types::TopicId;
 use ottla_protocol::error_code::ErrorCode;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::fail_if_any;
 use crate::output::{Output, confirm};
@@ -101,11 +101,14 @@ pub(crate) async fn delete(
                 let was_trashed = arguments.purge && purge_deleted(output, admin, &name).await?;
                 if !was_trashed && !arguments.if_exists {
                     failures.push(format!("topic {name} does not exist"));
+                } else if !was_trashed {
+                    let message = format_args!("Topic {name} does not exist; nothing was deleted");
+                    output.unchanged(json!({ "topic": name }), message)?;
                 }
             }
             Err(error) => failures.push(error.to_string()),
             Ok(()) => {
-                output.done(format_args!("Deleted topic {name}"))?;
+                output.done(json!({ "topic": name }), format_args!("Deleted topic {name}"))?;
                 if !arguments.purge && std::io::IsTerminal::is_terminal(&std::io::stderr()) {
                     eprintln!(
                         "While it is in the trash, \"ottla topics restore {name}\" undoes this."
@@ -125,7 +128,8 @@ async fn purge_deleted(output: Output, admin: &Admin, name: &str) -> anyhow::Res
     };
     for topic in &deleted {
         admin.purge_deleted_topic(topic.id).await?;
-        output.done(format_args!("Removed topic {name} ({}) from the trash", topic.id))?;
+        let result = json!({ "topic": name, "id": topic.id.to_string() });
+        output.done(result, format_args!("Removed topic {name} ({}) from the trash", topic.id))?;
     }
     Ok(!deleted.is_empty())
 }
@@ -176,5 +180,9 @@ pub(crate) async fn restore(
     }
     let (id, partitions) = (topic.id, count_of(topic.partitions, "partition"));
     let size = size_text(topic.size_bytes as f64);
-    output.done(format_args!("Restored topic {name} ({partitions}, {size}, ID {id})"))
+    let result = json!({
+        "topic": name, "id": id.to_string(), "partitions": topic.partitions,
+        "size": topic.size_bytes, "incomplete": incomplete,
+    });
+    output.done(result, format_args!("Restored topic {name} ({partitions}, {size}, ID {id})"))
 }

@@ -3,10 +3,10 @@
 use clap::Args;
 use ottla_client::admin::{Admin, ElectionType};
 use ottla_common::types::TopicPartition;
-use ottla_operations::topics::describe;
 use ottla_protocol::error_code::ErrorCode;
 
 use crate::output::{Output, misuse};
+use crate::partitions::partition_count;
 
 /// Flags of `ottla topics elect`.
 #[derive(Args, Debug)]
@@ -46,8 +46,8 @@ pub(crate) async fn run(
         };
         rows.push([partition.topic.to_string().into(), partition.partition.into(), outcome.into()]);
     }
-    if rows.is_empty() && !output.json {
-        return output.line("No partition needs an election.");
+    if rows.is_empty() {
+        return output.notice("No partition needs an election.");
     }
     output.rows(["topic", "partition", if output.json { "leader" } else { "election" }], rows)?;
     anyhow::ensure!(failed == 0, "could not elect a leader for {failed} of the partitions");
@@ -65,10 +65,8 @@ async fn chosen(admin: &Admin, texts: &[String]) -> anyhow::Result<Vec<TopicPart
             partitions.push(partition);
             continue;
         }
-        for topic in describe(admin, std::slice::from_ref(text)).await? {
-            let numbers = topic.partitions.iter().map(|partition| partition.partition_index);
-            partitions.extend(numbers.map(|number| TopicPartition::new(text.as_str(), number)));
-        }
+        let numbers = 0..i32::try_from(partition_count(admin, text).await?)?;
+        partitions.extend(numbers.map(|number| TopicPartition::new(text.as_str(), number)));
     }
     Ok(partitions)
 }

@@ -1,6 +1,7 @@
 //! `ottla topics reassign`: moves replicas to other brokers, with the JSON file of
 //! `kafka-reassign-partitions`.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::Args;
@@ -9,9 +10,10 @@ use ottla_client::admin::Admin;
 use ottla_common::quantities::count_of;
 use ottla_operations::balance::propose;
 use ottla_operations::reassignment::{
-    Counts, PROGRESS_PAUSE, Plan, Progress, Replica, cancel, is_moving, log_dirs, present,
+    Counts, PROGRESS_PAUSE, Placed, Plan, Progress, Replica, cancel, is_moving, log_dirs, present,
     progress, start, throttles,
 };
+use serde_json::json;
 
 use crate::files;
 use crate::output::{Output, id_list, misuse, printable};
@@ -72,7 +74,12 @@ pub(crate) async fn run(
     if let Some(file) = &arguments.cancel {
         let plan = files::plan(file)?;
         let cancelled = cancel(admin, &plan).await?;
-        output.done(format_args!("Cancelled {}", count_of(cancelled.len(), "reassignment")))?;
+        let message = match cancelled.len() {
+            0 => "No partition of the file is being moved; nothing was cancelled".to_owned(),
+            count => format!("Cancelled {}", count_of(count, "reassignment")),
+        };
+        let result = json!({ "cancelled": cancelled.len() });
+        output.outcome(Some(!cancelled.is_empty()), result, message)?;
         return clear_throttles(output, admin, arguments, &plan).await;
     }
     if arguments.generate.is_empty() || arguments.brokers.is_empty() {
@@ -99,6 +106,15 @@ async fn execute(
     // Printed before anything changes: it is the plan for a rollback.
     let present = present(admin, plan).await?;
     output.line(present.json()?)?;
+    let has = BTreeMap::from_iter(present.partitions.iter().map(|it| (it.name(), &it.replicas)));
+    let is_placed = |wanted: &Placed| has.get(&wanted.name()) == Some(&&wanted.replicas);
+    // With --additional, the replicas of now may be those of another reassignment.
+    if !arguments.additional
+        && plan.partitions.iter().all(is_placed)
+        && plan.wanted_dirs().is_empty()
+    {
+        eprintln!("Note: the partitions have these replicas already, so nothing moves");
+    }
     if let Some(bytes_per_second) = arguments.throttle {
         throttles::set(admin, plan, &present, bytes_per_second).await?;
     }
@@ -137,7 +153,7 @@ async fn clear_throttles(
         return Ok(());
     }
     let Some(brokers) = throttles::clear_if_idle(admin, plan).await? else { return Ok(()) };
-    output.done(format_args!("Removed replication throttles from brokers {}", id_list(&brokers)))
+    output.remark(format_args!("Removed replication throttles from brokers {}", id_list(&brokers)))
 }
 
 async fn print_progress(output: Output, admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
@@ -180,7 +196,7 @@ async fn wait(output: Output, admin: &Admin, plan: &Plan) -> anyhow::Result<()> 
     loop {
         let Counts { done, moving, elsewhere } = Counts::read(admin, plan).await?;
         if printed != Some(done) {
-            output.done(format_args!("Moved {done} of {} partitions", plan.partitions.len()))?;
+            output.remark(format_args!("Moved {done} of {} partitions", plan.partitions.len()))?;
             printed = Some(done);
         }
         if moving == 0 {

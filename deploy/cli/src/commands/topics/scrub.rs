@@ -29,9 +29,9 @@ pub(crate) async fn run(output: Output, admin: &Admin, topics: &[String]) -> any
         if output.json {
             output.value(&status)?;
         }
-        output.done(summary(&status))?;
+        output.remark(summary(&status))?;
         for problem in &status.problems {
-            output.done(format_args!("  {}", printable(problem)))?;
+            output.remark(format_args!("  {}", printable(problem)))?;
         }
         if !status.problems.is_empty() {
             failures.push(format!("{topic} has replicas that are damaged or unchecked"));

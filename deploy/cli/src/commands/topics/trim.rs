@@ -56,7 +56,7 @@ pub(crate) async fn run(
     }
     new.retain(|name, offset| starts.get(name) != Some(offset));
     if new.is_empty() {
-        return output.done("No record is that old");
+        return output.notice("No record is that old; nothing was deleted");
     }
     let rows = new.iter().map(|(name, offset)| {
         let from = starts.get(name).copied();
@@ -64,7 +64,7 @@ pub(crate) async fn run(
     });
     output.rows(["topic", "partition", "start", "new start"], rows)?;
     if arguments.dry_run {
-        return output.done("Nothing was deleted");
+        return output.notice("Nothing was deleted");
     }
     if !arguments.yes {
         confirm("Delete the records before the new starts?")?;
@@ -72,7 +72,9 @@ pub(crate) async fn run(
     let results = admin.delete_records(&new.into_iter().collect::<Vec<_>>()).await;
     let failures = results.iter().filter_map(|(_, result)| result.as_ref().err());
     let failures: Vec<String> = failures.map(ToString::to_string).collect();
-    output
-        .done(format_args!("Trimmed {}", count_of(results.len() - failures.len(), "partition")))?;
+    output.remark(format_args!(
+        "Trimmed {}",
+        count_of(results.len() - failures.len(), "partition")
+    ))?;
     fail_if_any(&failures)
 }

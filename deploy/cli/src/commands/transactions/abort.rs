@@ -11,6 +11,7 @@ use clap::Args;
 use ottla_client::admin::Admin;
 use ottla_common::quantities::count_of;
 use ottla_common::types::TopicPartition;
+use serde_json::json;
 
 use super::{age_ms, described};
 use crate::output::{Output, confirm, misuse};
@@ -89,7 +90,8 @@ async fn abort_open(output: Output, admin: &Admin, id: &str, yes: bool) -> anyho
     }
     // Fencing makes the coordinator abort the transaction; the call waits for that.
     admin.fence_producer(id).await?;
-    output.done(format_args!("Aborted the transaction of {id} and fenced its producer"))
+    let result = json!({ "transactional_id": id, "producer_id": transaction.producer_id });
+    output.done(result, format_args!("Aborted the transaction of {id} and fenced its producer"))
 }
 
 async fn abort_hanging(
@@ -128,7 +130,14 @@ async fn abort_hanging(
         confirm("Abort it?")?;
     }
     admin.abort_hanging_transaction(&open).await?;
-    output.done(format_args!("Aborted the transaction at offset {start_offset} of {partition}"))
+    let result = json!({
+        "topic": partition.topic, "partition": partition.partition, "start_offset": start_offset,
+        "producer_id": open.producer_id,
+    });
+    output.done(
+        result,
+        format_args!("Aborted the transaction at offset {start_offset} of {partition}"),
+    )
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use ottla_common::cluster_tree::{InterruptedTransaction, TransactionOutcome};
 use ottla_common::types::TopicPartition;
 use ottla_operations::lost_records;
 use ottla_operations::lost_records::Decision;
+use serde_json::json;
 
 use super::abort::partition_of;
 use crate::output::{Output, confirm};
@@ -103,7 +104,7 @@ pub(super) async fn list(output: Output, admin: &Admin) -> anyhow::Result<()> {
     if found.is_empty() {
         return Ok(());
     }
-    output.done(
+    output.remark(
         "The latest state may be that of a later transaction. \"ottla transactions decide \
          --partition TOPIC:PARTITION --start-offset OFFSET --outcome OUTCOME\" decides one",
     )
@@ -146,6 +147,10 @@ pub(super) async fn decide(
         confirm("Decide it so?")?;
     }
     let TopicPartition { topic, partition } = partition.clone();
+    let result = json!({
+        "topic": topic, "partition": partition, "start_offset": start_offset,
+        "producer_id": producer_id, "outcome": outcome,
+    });
     let decision = Decision {
         topic: topic.to_string(),
         partition,
@@ -154,5 +159,5 @@ pub(super) async fn decide(
         outcome,
     };
     lost_records::decide(admin.cluster(), decision).await?;
-    output.done(format_args!("The {records} {effect}"))
+    output.done(result, format_args!("The {records} {effect}"))
 }

@@ -70,6 +70,12 @@ impl Template {
             }
             pieces.push(piece);
         }
+        if pieces.is_empty() && is_of_other_tool(text) {
+            return Err(format!(
+                "--format {text:?} has no placeholder, so it would print nothing of the records; \
+                 --json prints JSON, and --format '%k,%s\\n' prints keys and values"
+            ));
+        }
         if !plain.is_empty() {
             pieces.push(Piece::Text(plain));
         }
@@ -113,6 +119,14 @@ impl Template {
         }
         Ok(())
     }
+}
+
+/// The name of a format, such as `json`, or a template with braces. A mark for each record, such as
+/// `.` or `x\n`, is neither.
+fn is_of_other_tool(text: &str) -> bool {
+    let is_name = text.chars().all(|c| c.is_ascii_alphanumeric() || "-_=".contains(c));
+    let letters = text.chars().filter(char::is_ascii_alphabetic).count();
+    letters > 1 && (is_name || text.contains('{'))
 }
 
 fn push_char(text: &mut Vec<u8>, c: char) {
@@ -181,6 +195,16 @@ mod tests {
             write(&mut to, &shown).unwrap();
         }
         String::from_utf8_lossy(&to).into_owned()
+    }
+
+    #[test]
+    fn the_name_of_a_format_is_no_template() {
+        for text in ["json", "CSV", "json-lines", "{{.Value}}", "{value}\\n"] {
+            assert!(Template::new(text).unwrap_err().contains("--json"), "{text}");
+        }
+        for text in ["", ".", "x\\n", "done\\n", "{\"v\":\"%s\"}"] {
+            assert!(Template::new(text).is_ok(), "{text}");
+        }
     }
 
     #[test]

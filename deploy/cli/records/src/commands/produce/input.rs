@@ -12,6 +12,8 @@ use bytes::{Bytes, BytesMut};
 use ottla_common::text::TextStream;
 use tokio::sync::mpsc;
 
+use crate::packed;
+
 const READ_SIZE: usize = 1 << 20;
 /// Chunks that may wait to be sent.
 const CHUNKS_WAITING_MAX: usize = 4;
@@ -74,6 +76,11 @@ impl Chunk {
             rest = &rest[next..];
             Some(record)
         })
+    }
+
+    /// Fails if this chunk begins an input that is compressed, or otherwise known to be no text.
+    pub(crate) fn check_is_text(&self) -> anyhow::Result<()> {
+        if self.is_first { packed::check(&self.source, &self.bytes) } else { Ok(()) }
     }
 
     /// A place in the input, for errors: `FILE line 3`.

@@ -9,8 +9,8 @@ use ottla_operations::record_text::JsonRecord;
 use super::formatted_json;
 use super::placement::Placement;
 use super::{
-    Chunks, Delimiter, IN_1970, InputFormat, ProduceArguments, Sender, from_stdin, in_seconds,
-    is_in_1970,
+    Chunks, Delimiter, IN_1970, ProduceArguments, Sender, from_stdin, in_seconds, is_in_1970,
+    with_whole,
 };
 
 /// Lines with the same oddity: how many, and where the first one is.
@@ -36,6 +36,7 @@ pub(super) struct Lines<'a> {
     placement: Option<Placement>,
     has_noted_decoded: bool,
     unsplit: Odd,
+    quoted: Odd,
     in_seconds: Odd,
     in_1970: Odd,
     /// Empty lines that became records.
@@ -50,13 +51,14 @@ impl<'a> Lines<'a> {
         template: ProducerRecord<'a>,
         placement: Option<Placement>,
     ) -> Self {
-        let [unsplit, in_seconds, in_1970, empty, held] = Default::default();
+        let [unsplit, quoted, in_seconds, in_1970, empty, held] = Default::default();
         Self {
             arguments,
             template,
             placement,
             has_noted_decoded: false,
             unsplit,
+            quoted,
             in_seconds,
             in_1970,
             empty,
@@ -67,6 +69,7 @@ impl<'a> Lines<'a> {
     pub(super) async fn send(mut self, sender: &mut Sender) -> anyhow::Result<()> {
         let sent = self.send_all(sender).await;
         self.unsplit.warn("without the key separator became records without a key");
+        self.quoted.warn("began with a quote, which is now in the key: -K does not read CSV");
         self.empty.warn("without text became records with an empty value");
         self.in_seconds.warn("had ten digits in timestamp_ms, which were taken as seconds");
         self.in_1970.warn(&format!("had a timestamp_ms {IN_1970}"));
@@ -85,12 +88,11 @@ impl<'a> Lines<'a> {
         let holds_json = arguments.schemas.schema.is_some() && !arguments.tombstone;
         let skips_blank = holds_json || self.placement.is_some();
         let may_be_unmeant = !arguments.tombstone && arguments.delimiter.is_none();
-        let may_be_document =
-            arguments.delimiter.is_none() && arguments.input_format != Some(InputFormat::Lines);
         let (mut number, mut has_text) = (0, false);
         while let Some(chunk) = next {
             if chunk.is_first {
-                if may_be_document {
+                if arguments.expects_text() {
+                    chunk.check_is_text().map_err(with_whole)?;
                     formatted_json::refuse(&chunk, &mut chunks).await?;
                 }
                 (number, self.held) = (0, Odd::default());
@@ -178,6 +180,11 @@ impl<'a> Lines<'a> {
         };
         if arguments.key_separator.is_some() && key.is_none() {
             self.unsplit.add(1, place);
+        }
+        if matches!(arguments.key_separator.as_deref(), Some("," | ";"))
+            && key.is_some_and(|key| key.starts_with(b"\""))
+        {
+            self.quoted.add(1, place);
         }
         let (key, value) = (arguments.key(key)?, arguments.value(value)?);
         let (key, value) = (key.as_deref().or(self.template.key), value.as_deref());
