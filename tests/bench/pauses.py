@@ -1,8 +1,9 @@
 #!/usr/bin/env -S sh -c 'exec "${0%/*}/../harness/python" "$0" "$@"'
-"""Measures how long producers wait when one of three brokers is killed or freezes. Servers and clients have their default settings.
+"""Measures how long producers wait when one of three brokers is killed, freezes or vanishes with its host. Needs root.
 
-Java's producer and librdkafka each send 20 records a second to six partitions with three replicas. The pause is the longest time
-that a record waits for its acknowledgement. The rounds take the brokers in turn, and a fault lasts until both write again.
+Servers have their default settings, and so have clients, apart from librdkafka with short timeouts. Each producer sends 20 records a
+second to six partitions with three replicas. The pause is the longest time that a record waits for its acknowledgement. The rounds take
+the brokers in turn, and a fault lasts until all producers write again. A broker that vanishes is killed, and nothing of it gets out.
 """
 
 import argparse
@@ -19,13 +20,15 @@ import time
 from confluent_kafka import Producer
 
 from figures import spread
-from servers import Failed, until
+from servers import Failed, isolation, until
 from servers.local import Servers
 from servers.ports import free_ports
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 TOPIC, PARTITIONS, TIMEOUT_S = "pauses", 6, 400
-FAULTS = {"`kill -9`": signal.SIGKILL, "freezes": signal.SIGSTOP}
+FAULTS = {"is killed": signal.SIGKILL, "freezes": signal.SIGSTOP, "vanishes": signal.SIGKILL}
+# Those of docs/develop/clients.md.
+SHORT_TIMEOUTS = {"enable.idempotence": True, "socket.timeout.ms": 10000, "socket.connection.setup.timeout.ms": 5000}
 
 
 class Writer(threading.Thread):
@@ -64,10 +67,10 @@ class Java(Writer):
 
 
 class Librdkafka(Writer):
-    is_stopping = False
+    is_stopping, settings = False, {}
 
     def run(self):
-        producer = Producer({"bootstrap.servers": self.bootstrap, "log_level": 0})
+        producer = Producer({"bootstrap.servers": self.bootstrap, "log_level": 0, **self.settings})
         for number in itertools.takewhile(lambda _: not self.is_stopping, itertools.count()):
             def answered(error, record, sent=time.time()):
                 if error:
@@ -85,17 +88,25 @@ class Librdkafka(Writer):
         self.join()
 
 
-def measure(bootstrap, broker, number):
-    """The pause of each kind of producer."""
-    writers = [Java(bootstrap), Librdkafka(bootstrap)]
+class ImpatientLibrdkafka(Librdkafka):
+    settings = SHORT_TIMEOUTS
+
+
+PRODUCERS = {"java": Java, "librdkafka": Librdkafka, "librdkafka-short": ImpatientLibrdkafka}
+
+
+def measure(writers, broker, node, fault):
+    """The pause of each producer."""
     for writer in writers:
         writer.start()
     try:
-        until(lambda: all(writer.has_written(0) for writer in writers), "both producers write", TIMEOUT_S)
+        until(lambda: all(writer.has_written(0) for writer in writers), "all producers write", TIMEOUT_S)
         began = time.time()
-        broker.signal(number)
+        if fault == "vanishes":
+            isolation.cut(node)
+        broker.signal(FAULTS[fault])
         # Later records than any that the broker may still have answered.
-        until(lambda: all(writer.has_written(began + 1) for writer in writers), "both producers write again", TIMEOUT_S)
+        until(lambda: all(writer.has_written(began + 1) for writer in writers), "all producers write again", TIMEOUT_S)
         return [writer.longest_wait(began) for writer in writers]
     finally:
         for writer in writers:
@@ -106,7 +117,15 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--ottla", required=True, metavar="PATH", help="the program `ottla`")
     parser.add_argument("--rounds", type=int, default=6, metavar="N", help="default: %(default)s")
+    parser.add_argument("--producers", nargs="+", choices=PRODUCERS, default=list(PRODUCERS), help="default: all")
+    parser.add_argument("--faults", nargs="+", choices=FAULTS, default=list(FAULTS), help="default: all")
+    parser.add_argument("--isolated", action="store_true", help=argparse.SUPPRESS)
     arguments = parser.parse_args()
+    if not arguments.isolated:
+        if not isolation.is_possible():
+            sys.exit("needs root, unshare, setpriv and ip")
+        os.execvp(isolation.UNSHARE[0], [*isolation.UNSHARE, sys.executable, *sys.argv, "--isolated"])
+    isolation.prepare()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
     ports, figures = free_ports(3), collections.defaultdict(list)
     bootstrap = ",".join(f"127.0.0.1:{port}" for port in ports)
@@ -117,18 +136,22 @@ def main():
     with tempfile.TemporaryDirectory(prefix="pauses-") as folder, Servers(arguments.ottla, folder) as servers:
         servers.add_coordinators(free_ports(3), free_ports(3))
         brokers = [servers.add_broker(node, port) for node, port in enumerate(ports, 1)]
+        for node, broker in enumerate(brokers, 1):
+            broker.command = [*isolation.as_user(node), *broker.command]
         servers.start()
         ottla("cluster", "health", "--wait", "--brokers", "3")
         ottla("topics", "create", TOPIC, "--partitions", str(PARTITIONS), "--replication-factor", "3")
-        for turn, (fault, number) in itertools.product(range(arguments.rounds), FAULTS.items()):
-            broker = brokers[turn % 3]
-            figures[fault].append(measure(bootstrap, broker, number))
-            print(f"{broker.name}, {fault}: {' and '.join(f'{pause:.2f} s' for pause in figures[fault][-1])}", flush=True)
+        for turn, fault in itertools.product(range(arguments.rounds), arguments.faults):
+            node, broker = turn % 3 + 1, brokers[turn % 3]
+            figures[fault].append(measure([PRODUCERS[name](bootstrap) for name in arguments.producers], broker, node, fault))
+            print(f"{broker.name}, {fault}: {', '.join(f'{pause:.2f} s' for pause in figures[fault][-1])}", flush=True)
             broker.kill()
+            if fault == "vanishes":
+                isolation.reconnect(node)
             broker.start()
             ottla("cluster", "health", "--wait", "--brokers", "3")
             ottla("topics", "elect", TOPIC)
-    print("\n| a broker | Java, s | librdkafka, s |\n|---|---|---|")
+    print(f"\n| a broker | {' | '.join(f'{name}, s' for name in arguments.producers)} |\n|---|{'---|' * len(arguments.producers)}")
     for fault, rounds in figures.items():
         print(f"| {fault} | {' | '.join(map(spread, zip(*rounds)))} |")
 
