@@ -10,13 +10,11 @@ use ottla_tests::process::{DevProcess, ottla_binary, printed};
 
 const README: &str = include_str!("../../../README.md");
 
-/// The lines of all shell blocks. `tests/manual/pages.py` runs the `console` blocks, and
-/// `tests/deploy/image/` the one that needs a container engine.
+/// The lines of all shell blocks. `tests/deploy/image/` runs the one that needs a container engine.
 fn shell_lines() -> impl Iterator<Item = &'static str> {
     let blocks = README.split("```").skip(1).step_by(2);
-    let blocks =
-        blocks.filter(|block| !block.starts_with("console\n") && !block.starts_with("sh\ndocker "));
-    blocks.flat_map(|block| block.strip_prefix("sh\n").expect("a block for a shell").lines())
+    let scripts = blocks.filter_map(|block| block.strip_prefix("sh\n"));
+    scripts.filter(|script| !script.starts_with("docker ")).flat_map(str::lines)
 }
 
 /// The flags of a line that starts a cluster.
