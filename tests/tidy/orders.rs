@@ -47,7 +47,7 @@ const COMMON: Order = &[
     ("http_client", &["net", "tls"]),
     ("jwt", &["mac", "tls"]),
     ("oidc", &["clock", "http_client", "jwt", "net", "scram", "tasks"]),
-    ("kafka_client", &["kerberos", "oidc", "security_protocol"]),
+    ("kafka_client", &["kerberos", "oidc", "quantities", "security_protocol"]),
     ("coordination", &["clock", "net", "tasks", "tls", "types"]),
     ("cluster_tree", &["acl", "coordination", "mac", "mirror"]),
     ("handover", &["cluster_tree"]),

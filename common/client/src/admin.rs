@@ -35,7 +35,8 @@ use ottla_protocol::wire::KafkaString;
 use crate::cluster::Cluster;
 
 pub use configs::{
-    ConfigChange, ConfigEntry, ConfigOperation, ConfigResource, ConfigResourceType, ConfigSource,
+    ConfigChange, ConfigDetails, ConfigEntry, ConfigOperation, ConfigResource, ConfigResourceType,
+    ConfigSource,
 };
 pub use connect_groups::{ConnectJob, ConnectWorker};
 pub use group_coordinator::{

@@ -10,7 +10,9 @@ use ottla_protocol::error_code::ErrorCode::{self, ClusterAuthorizationFailed};
 use ottla_protocol::messages::describe_cluster::DescribeClusterRequest;
 
 use crate::history::within;
-use ottla_client::admin::{Admin, ConfigChange, ConfigEntry, ConfigResource, ConfigSource};
+use ottla_client::admin::{
+    Admin, ConfigChange, ConfigDetails, ConfigEntry, ConfigResource, ConfigSource,
+};
 
 /// The configs of one resource.
 pub async fn describe(
@@ -40,13 +42,11 @@ pub async fn alter(
     results.into_iter().try_for_each(|(_, result)| result)
 }
 
-/// The configs of these brokers, with their documentation. Fails without asking if the user
-/// may not see them, since brokers would audit and report the denial.
-pub async fn of_brokers(
+/// Fails if the user may not see the cluster's configs. Brokers would audit and report an attempt.
+pub(crate) async fn require_right_to_describe(
     admin: &Admin,
-    brokers: &[BrokerId],
     time_limit: Duration,
-) -> Result<Vec<(BrokerId, Result<Vec<ConfigEntry>, ClientError>)>, ClientError> {
+) -> Result<(), ClientError> {
     let request = DescribeClusterRequest {
         include_cluster_authorized_operations: true,
         ..Default::default()
@@ -58,6 +58,16 @@ pub async fn of_brokers(
         let (subject, code) = ("the brokers' configs".to_owned(), ClusterAuthorizationFailed);
         return Err(ClientError::Refused { subject, code, message: None });
     }
+    Ok(())
+}
+
+/// The configs of these brokers, with their documentation.
+pub async fn of_brokers(
+    admin: &Admin,
+    brokers: &[BrokerId],
+    time_limit: Duration,
+) -> Result<Vec<(BrokerId, Result<Vec<ConfigEntry>, ClientError>)>, ClientError> {
+    require_right_to_describe(admin, time_limit).await?;
     let asked = brokers.iter().map(|id| documented(admin, ConfigResource::broker(*id), time_limit));
     Ok(brokers.iter().copied().zip(join_all(asked).await).collect())
 }
@@ -69,7 +79,7 @@ pub async fn documented(
     time_limit: Duration,
 ) -> Result<Vec<ConfigEntry>, ClientError> {
     let resources = [resource];
-    let describing = admin.describe_documented_configs(&resources);
+    let describing = admin.describe_configs_with(&resources, None, ConfigDetails::Documentation);
     let mut results = within(time_limit, "DescribeConfigs", describing).await?;
     results.pop().map_or(Ok(Vec::new()), |(_, entries)| entries)
 }

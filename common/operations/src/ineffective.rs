@@ -14,7 +14,7 @@ use ottla_protocol::ErrorCode;
 
 use crate::configs;
 use crate::history::within;
-use rules::{DEAD_LETTER_TOPIC, DeadLetterFacts, Values};
+use rules::{DEAD_LETTER_TOPIC, DeadLetterFacts, TAKES_DEAD_LETTERS, Values};
 
 pub use rules::{Ineffective, min_in_sync};
 
@@ -45,10 +45,18 @@ pub async fn after_change(
         return Vec::new();
     }
     let (time_limit, review) = (AFTER_CHANGE_TIMEOUT, ConfigReview::default());
-    let found = Check { admin, changes, time_limit, review }.run(resource).await.found;
+    let review = Check { admin, changes, time_limit, review }.run(resource).await;
     let is_changed = |key: &String| changes.iter().any(|change| change.name == *key);
-    let concerned = found.into_iter().filter(|each| each.keys.iter().any(is_changed));
-    concerned.map(|each| each.sentence).collect()
+    let concerned = review.found.into_iter().filter(|each| each.keys.iter().any(is_changed));
+    // Owners of topics seldom may see the brokers' configs, which few of their own depend on.
+    let is_usual = |error: &ClientError| {
+        resource.kind == ConfigResourceType::Topic
+            && error.code() == Some(ErrorCode::ClusterAuthorizationFailed)
+    };
+    let failure = review.failure.filter(|error| !is_usual(error));
+    let unchecked =
+        failure.map(|error| format!("not all configs were checked for their effect ({error})"));
+    concerned.map(|each| each.sentence).chain(unchecked).collect()
 }
 
 struct Check<'a> {
@@ -72,7 +80,15 @@ impl Check<'_> {
     }
 
     async fn values(&self, resource: &ConfigResource) -> Result<Values, ClientError> {
-        let entries = configs::documented(self.admin, resource.clone(), self.time_limit).await?;
+        let describe = || configs::documented(self.admin, resource.clone(), self.time_limit);
+        let entries = match self.changes {
+            [] => describe().await?,
+            // The broker that is asked may not know a new topic yet.
+            _ => {
+                within(self.time_limit, "DescribeConfigs", self.admin.cluster().retry(describe))
+                    .await?
+            }
+        };
         Ok(Values::new(entries, resource.own_source(), self.changes))
     }
 
@@ -114,7 +130,27 @@ impl Check<'_> {
         {
             self.review.found.extend(rules::of_topic_on_broker(name, &values, &broker));
         }
+        let is_changed = self.changes.iter().any(|change| change.name == TAKES_DEAD_LETTERS);
+        if is_changed && !values.is(TAKES_DEAD_LETTERS, "true") {
+            let groups = self.groups_with_dead_letters_in(name).await?;
+            self.review.found.extend(groups.iter().map(|it| rules::closed_to_group(name, it)));
+        }
         Ok(())
+    }
+
+    async fn groups_with_dead_letters_in(&self, topic: &str) -> Result<Vec<String>, ClientError> {
+        let Self { admin, time_limit, .. } = *self;
+        configs::require_right_to_describe(admin, time_limit).await?;
+        let listing = admin.list_config_resources(&[ConfigResourceType::Group]);
+        let groups = within(time_limit, "ListConfigResources", listing).await?;
+        let describing = admin.describe_configs(&groups, Some(&[DEAD_LETTER_TOPIC]));
+        let mut found = Vec::new();
+        for (group, entries) in within(time_limit, "DescribeConfigs", describing).await? {
+            if entries?.iter().any(|entry| entry.value.as_deref() == Some(topic)) {
+                found.push(group.name);
+            }
+        }
+        Ok(found)
     }
 
     async fn group(&mut self, resource: &ConfigResource) -> Result<(), ClientError> {
@@ -171,6 +207,8 @@ impl Check<'_> {
             let mut changes = self.changes.to_vec();
             changes.retain(|change| overridden.iter().all(|entry| entry.name != change.name));
             found.extend(entries.iter().flat_map(|entry| rules::contradicted(id, entry)));
+            let own_changes = if one.is_some() { self.changes } else { &[] };
+            found.extend(rules::of_controller(id, &entries, own_changes));
             found.extend(rules::of_broker(&Values::new(entries, resource.own_source(), &changes)));
             found.retain(|each| !self.review.found.contains(each));
             self.review.found.extend(found);

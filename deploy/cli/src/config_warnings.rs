@@ -11,6 +11,11 @@ pub(crate) async fn after_change(admin: &Admin, resource: &ConfigResource, made:
     }
 }
 
+/// For a user who may create a topic, but not read its configs.
+pub(crate) fn unchecked() {
+    eprintln!("Warning: not all configs were checked for their effect (you may not read them)");
+}
+
 pub(crate) async fn after_creation(admin: &Admin, topic: &str, configs: &[(String, String)]) {
     let made = Vec::from_iter(configs.iter().map(|(key, value)| ConfigChange::set(key, value)));
     after_change(admin, &ConfigResource::topic(topic), &made).await;

@@ -16,7 +16,7 @@ pub(crate) fn warn_of_failures(result: &str, failures: &[(TopicPartition, Client
     }
 }
 
-/// Other commands print a partition as `orders-3`. A topic may have that name, so it is only a hint.
+/// Other commands print a partition as `orders-3`. A topic may have that name, so this only hints.
 pub(crate) async fn partition_count(admin: &Admin, topic: &str) -> anyhow::Result<usize> {
     let error = match admin.cluster().topic(topic).await {
         Ok(found) => return Ok(found.partitions.len()),

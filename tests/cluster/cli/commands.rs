@@ -39,7 +39,7 @@ fn a_mistake_ends_with_2_and_a_failure_with_1() {
     }
     let (code, _, said) = ottla(&["topics", "list", "-b", NOBODY]);
     assert_eq!(code, 1);
-    assert!(said.contains("--bootstrap-server names other addresses"), "{said}");
+    assert!(said.contains("--bootstrap-server names other brokers"), "{said}");
     let dir = ottla_testing::folder();
     let dir = dir.path().to_str().unwrap();
     let ports = ["--port", "0", "--coordinator-port", "0"];

@@ -56,6 +56,7 @@ fn a_repeated_command_says_that_it_has_changed_nothing() {
         "topics delete u --if-exists",
         "configs set topic t retention.ms=1h cleanup.policy=compact,delete",
         "configs unset topic t retention.ms",
+        "configs set topic t min.cleanable.dirty.ratio=0.40",
         "configs set broker all log.retention.ms=2d",
         "quotas set --client-id <default> producer_byte_rate=1GB",
     ] {
@@ -100,6 +101,8 @@ fn a_setting_without_effect_draws_a_warning_when_it_is_set_and_in_why() {
     shell.says("why cluster", 0, ignored);
     shell.does_not_warn("configs set broker 1 log.retention.ms=1d");
     shell.says("configs set broker all log.retention.ms=2d", 0, "broker 1 keeps its own");
+    shell.does_not_warn("configs set broker all cluster.healing=on");
+    shell.says("configs set broker 1 cluster.healing=off", 0, "another broker is the controller");
 
     shell.stdout("groups reset jobs --share --topic t --to earliest --execute");
     shell.says("configs set group jobs consumer.session.timeout.ms=50s", 0, "is a share group");
@@ -111,6 +114,11 @@ fn a_setting_without_effect_draws_a_warning_when_it_is_set_and_in_why() {
     shell.does_not_warn("configs set topic dlq.jobs errors.deadletterqueue.group.enable=true");
     shell.does_not_warn(set);
     assert_ne!(shell.json("why group jobs")["verdict"], "problem");
+    let close = "configs unset topic dlq.jobs errors.deadletterqueue.group.enable";
+    shell.says(close, 0, "is the dead-letter topic of group jobs");
+    let delays = "share.redelivery.backoff.ms=5s share.redelivery.backoff.max.ms";
+    shell.says(&format!("configs set group jobs {delays}=1s"), 0, "which is longer");
+    shell.does_not_warn(&format!("configs set group jobs {delays}=9s"));
 }
 
 #[test]

@@ -48,6 +48,7 @@ result() { # SIDE KIND ARGS...
     shown "$2" <"$work/out"
     shown "$2" <"$work/err" | sed -e '/^org\.apache\.kafka\.tools\.AdminCommandFailedException: /d' -e '/^Waiting for /d' \
         -e '/^Note: with these offsets /d' -e '/^Note: .* has no offset /d' -e '/^Warning: nothing was deleted: /d' \
+        -e '/^Warning: not all configs were checked /d' \
         -e '/^Warning: .* has no effect /d' -e '/^Warning: .* exceeds the replication factor, /d' -e '/^$/d' -e 's/^/stderr: /'
     [ "$code" = 0 ] || echo "exit code $code"
 }

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use ottla_client::admin::{ConfigResource, ConfigSource};
+use ottla_client::admin::{ConfigDetails, ConfigResource, ConfigSource};
 use ottla_common::cluster_tree::MirrorLink;
 use ottla_common::mirror::comparison::{Aspect, Mismatch};
 use ottla_metadata::config::Overrides;
@@ -79,7 +79,7 @@ async fn read(
     problems: &mut Vec<Mismatch>,
 ) -> Vec<(Arc<str>, Vec<SourceConfig>)> {
     let asked: Vec<_> = names.iter().map(|name| ConfigResource::topic(&**name)).collect();
-    let results = source.admin.describe_configs_with(&asked, None, false).await;
+    let results = source.admin.describe_configs_with(&asked, None, ConfigDetails::None).await;
     let results = results.unwrap_or_else(|error| {
         problems.push(Aspect::Configs.pending(SourceError::from(error).to_string()));
         Vec::new()

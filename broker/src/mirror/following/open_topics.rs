@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use ottla_client::admin::ConfigResource;
+use ottla_client::admin::{ConfigDetails, ConfigResource};
 use ottla_common::mirror::comparison::{Aspect, Mismatch};
 use ottla_common::types::{TopicId, TopicPartition};
 use ottla_protocol::ErrorCode;
@@ -79,7 +79,11 @@ pub(super) async fn late_writes(
         found.push(mismatch.of(&name.topic));
     }
     // A listing omits deleted and forbidden topics alike.
-    match source.admin.describe_configs_with(&absent, Some(&["cleanup.policy"]), false).await {
+    match source
+        .admin
+        .describe_configs_with(&absent, Some(&["cleanup.policy"]), ConfigDetails::None)
+        .await
+    {
         Ok(answers) => {
             for (ConfigResource { name, .. }, answer) in answers {
                 if answer.is_err_and(|it| it.code() == Some(ErrorCode::TopicAuthorizationFailed)) {

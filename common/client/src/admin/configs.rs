@@ -164,7 +164,7 @@ pub struct ConfigEntry {
     pub is_sensitive: bool,
     /// The values from all origins (origin, key, value), in order of precedence.
     pub synonyms: Vec<(ConfigSource, String, Option<String>)>,
-    /// The description of the key. Only [`Admin::describe_documented_configs`] asks for it.
+    /// The description of the key. Only [`ConfigDetails::Documentation`] asks for it.
     pub documentation: Option<String>,
 }
 
@@ -245,6 +245,15 @@ impl ConfigChange {
     }
 }
 
+/// What a description of a config has besides its value and its source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ConfigDetails {
+    None,
+    Synonyms,
+    /// With the synonyms.
+    Documentation,
+}
+
 impl Admin {
     /// Returns the configs of resources: all keys, or only `keys`.
     pub async fn describe_configs(
@@ -252,38 +261,15 @@ impl Admin {
         resources: &[ConfigResource],
         keys: Option<&[&str]>,
     ) -> Result<Results<ConfigResource, Vec<ConfigEntry>>, ClientError> {
-        self.describe_configs_with(resources, keys, true).await
+        self.describe_configs_with(resources, keys, ConfigDetails::Synonyms).await
     }
 
-    /// The same with a choice about the synonyms, which double the size of a response.
+    /// The same with a choice about the details, which multiply the size of a response.
     pub async fn describe_configs_with(
         &self,
         resources: &[ConfigResource],
         keys: Option<&[&str]>,
-        include_synonyms: bool,
-    ) -> Result<Results<ConfigResource, Vec<ConfigEntry>>, ClientError> {
-        let details = DescribeConfigsRequest { include_synonyms, ..Default::default() };
-        self.describe_configs_like(resources, keys, &details).await
-    }
-
-    /// Returns all configs of resources, with their synonyms and documentation.
-    pub async fn describe_documented_configs(
-        &self,
-        resources: &[ConfigResource],
-    ) -> Result<Results<ConfigResource, Vec<ConfigEntry>>, ClientError> {
-        let details = DescribeConfigsRequest {
-            include_synonyms: true,
-            include_documentation: true,
-            ..Default::default()
-        };
-        self.describe_configs_like(resources, None, &details).await
-    }
-
-    async fn describe_configs_like(
-        &self,
-        resources: &[ConfigResource],
-        keys: Option<&[&str]>,
-        details: &DescribeConfigsRequest,
+        details: ConfigDetails,
     ) -> Result<Results<ConfigResource, Vec<ConfigEntry>>, ClientError> {
         let mut results = Vec::new();
         for (broker, resources) in by_broker(resources, |resource| resource) {
@@ -295,7 +281,9 @@ impl Admin {
             };
             let request = DescribeConfigsRequest {
                 resources: resources.iter().map(wire).collect(),
-                ..details.clone()
+                include_synonyms: details != ConfigDetails::None,
+                include_documentation: details == ConfigDetails::Documentation,
+                ..Default::default()
             };
             let response = self.send_for(broker, &request).await?;
             for result in response.results {

@@ -86,6 +86,13 @@ pub struct CreatedTopic {
     pub replication_factor: i16,
 }
 
+impl CreatedTopic {
+    /// Brokers report the counts only to users who may describe the topic's configs.
+    pub fn is_described(&self) -> bool {
+        self.partitions > 0 && self.replication_factor > 0
+    }
+}
+
 /// A request for more partitions of a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewPartitions {

@@ -11,7 +11,7 @@ use ottla_common::types::BrokerId;
 pub(super) const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 const DEAD_LETTER_PREFIX: &str = "errors.deadletterqueue.topic.name.prefix";
 const DEAD_LETTER_CREATION: &str = "errors.deadletterqueue.auto.create.topics.enable";
-const TAKES_DEAD_LETTERS: &str = "errors.deadletterqueue.group.enable";
+pub(super) const TAKES_DEAD_LETTERS: &str = "errors.deadletterqueue.group.enable";
 /// The level of `share.version` from which there are dead-letter topics.
 const DEAD_LETTERS_FROM: i16 = 2;
 
@@ -99,7 +99,7 @@ impl Values {
         self.0.get(key).map_or("", |value| value.text.trim())
     }
 
-    fn is(&self, key: &str, text: &str) -> bool {
+    pub(super) fn is(&self, key: &str, text: &str) -> bool {
         self.text(key).eq_ignore_ascii_case(text)
     }
 
@@ -249,10 +249,12 @@ pub(super) fn of_group(values: &Values, group: Option<&GroupDescription>) -> Vec
             ("errors.deadletterqueue.copy.record.enable", format!("without {DEAD_LETTER_TOPIC}"));
         rules.no_effect(&[key], &[DEAD_LETTER_TOPIC], &condition);
     }
-    let backoff = "share.redelivery.backoff.ms";
+    let (backoff, longest) = ("share.redelivery.backoff.ms", "share.redelivery.backoff.max.ms");
     if values.number(backoff).unwrap_or(0) == 0 {
-        let condition = format!("without {backoff}");
-        rules.no_effect(&["share.redelivery.backoff.max.ms"], &[backoff], &condition);
+        rules.no_effect(&[longest], &[backoff], &format!("without {backoff}"));
+    } else if values.number(longest) < values.number(backoff) {
+        let condition = format!("on the first delay: every delay is {backoff}, which is longer");
+        rules.no_effect(&[longest], &[backoff], &condition);
     }
     rules.found
 }
@@ -306,6 +308,36 @@ pub(super) fn of_dead_letters(name: &str, facts: &DeadLetterFacts) -> Option<Ine
     })
 }
 
+/// For a topic that has stopped taking dead letters.
+pub(super) fn closed_to_group(topic: &str, group: &str) -> Ineffective {
+    let sentence = format!(
+        "{topic} is the dead-letter topic of group {group}, and receives no records without \
+         {TAKES_DEAD_LETTERS}=true"
+    );
+    Ineffective::new(&[TAKES_DEAD_LETTERS], sentence)
+}
+
+/// Healing's configs that one broker has, or gets by `changes`, for itself.
+pub(super) fn of_controller(
+    broker: BrokerId,
+    entries: &[ConfigEntry],
+    changes: &[ConfigChange],
+) -> Vec<Ineffective> {
+    let is_own = |entry: &&ConfigEntry| match changes.iter().find(|it| it.name == entry.name) {
+        Some(change) => change.operation == ConfigOperation::Set,
+        None => entry.source == ConfigSource::DynamicBroker,
+    };
+    let of_healing = entries.iter().filter(|entry| entry.name.starts_with("cluster.healing"));
+    let found = of_healing.filter(is_own).map(|ConfigEntry { name, .. }| {
+        let sentence = format!(
+            "{name} of broker {broker} has no effect while another broker is the controller; \
+             \"ottla configs set broker all\" sets it for the cluster"
+        );
+        Ineffective::new(&[name], sentence)
+    });
+    found.collect()
+}
+
 pub(super) fn of_broker(values: &Values) -> Vec<Ineffective> {
     let mut rules = Rules::new(values);
     if values.is(CLEANER, "false") {
@@ -332,8 +364,7 @@ pub(super) fn of_broker(values: &Values) -> Vec<Ineffective> {
 pub(super) fn overridden(broker: BrokerId, entry: &ConfigEntry) -> Ineffective {
     let key = &entry.name;
     let sentence = format!(
-        "broker {broker} keeps its own {key}; \"ottla configs unset broker {broker} {key}\" lets \
-         the default apply"
+        "broker {broker} keeps its own {key}, which takes precedence over that of all brokers"
     );
     Ineffective::new(&[key], sentence)
 }

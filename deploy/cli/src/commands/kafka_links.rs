@@ -59,14 +59,19 @@ pub(crate) fn run(output: Output, arguments: &KafkaLinksArguments) -> anyhow::Re
         .with_context(|| format!("cannot create the directory {}", directory.display()))?;
     for name in KAFKA_TOOLS {
         let link = directory.join(format!("{name}.sh"));
+        let result = json!({ "link": link.display().to_string() });
         match std::fs::read_link(&link) {
+            Ok(target) if target == program => {
+                output.unchanged(result, link.display())?;
+                continue;
+            }
             Ok(_) => std::fs::remove_file(&link)?,
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             Err(_) => bail!("{} exists and is not a link; move it away first", link.display()),
         }
         std::os::unix::fs::symlink(&program, &link)
             .with_context(|| format!("cannot create the link {}", link.display()))?;
-        output.done(json!({ "link": link.display().to_string() }), link.display())?;
+        output.done(result, link.display())?;
     }
     Ok(())
 }

@@ -74,15 +74,21 @@ pub(super) fn explain(error: clap::Error, mut command: Command, line: &[OsString
 /// The commands that `word` stands for in other tools, or that have this name one level down.
 fn commands_meant(parent: &Command, word: &str) -> Vec<String> {
     const NAMED_MAX: usize = 3;
-    const SYNONYMS: [&[&str]; 4] = [
-        &["describe", "get", "show", "info"],
-        &["list", "ls", "describe"],
-        &["delete", "remove", "unset", "rm", "del", "drop"],
-        &["create", "add", "set", "register", "new"],
+    // Typed words, and the commands that they can mean. None leads to a more harmful command.
+    const SYNONYMS: [(&[&str], &[&str]); 5] = [
+        (&["describe", "get", "show", "info"], &["describe", "get", "show"]),
+        (&["list", "ls", "describe"], &["list", "ls", "describe"]),
+        (&["delete", "remove", "rm", "del", "drop"], &["delete", "remove", "unset"]),
+        (&["create", "add", "register", "new"], &["create", "add", "set", "register"]),
+        (&["set"], &["add", "register"]),
     ];
+    if parent.get_name() == "topics" && ["set", "unset"].contains(&word) {
+        return vec![format!("\"ottla configs {word} topic\"")];
+    }
     let name = |command: &Command| format!("\"{}\"", command.get_bin_name().unwrap_or_default());
-    let synonyms = SYNONYMS.into_iter().filter(|words| words.contains(&word)).flatten();
-    if let Some(found) = synonyms.filter_map(|synonym| parent.find_subcommand(synonym)).next() {
+    let synonyms = SYNONYMS.into_iter().filter(|(typed, _)| typed.contains(&word));
+    let mut synonyms = synonyms.flat_map(|(_, commands)| commands);
+    if let Some(found) = synonyms.find_map(|synonym| parent.find_subcommand(synonym)) {
         return vec![name(found)];
     }
     let word = if ["brokers", "nodes"].contains(&word) { "status" } else { word };
@@ -125,6 +131,7 @@ mod tests {
             (&["configs", "get", "topic", "t"], "\"ottla configs describe\"?"),
             (&["configs", "delete", "topic", "t", "k"], "\"ottla configs unset\"?"),
             (&["topics", "ls"], "\"ottla topics list\"?"),
+            (&["topics", "unset", "t", "k"], "\"ottla configs unset topic\"?"),
             (&["topcs"], "'topics'"),
             (&["sql", "from a, b", "--latest", "b"], "--latest=b"),
             (&["sql", "--latest", "a,b", "from a, b"], "--latest=a,b"),

@@ -11,7 +11,7 @@ mod trim;
 use std::ffi::OsString;
 
 use clap::{Args, Subcommand};
-use ottla_client::admin::{Admin, NewTopic};
+use ottla_client::admin::{Admin, CreatedTopic, NewTopic};
 use ottla_common::quantities::count_of;
 use ottla_operations::ineffective::min_in_sync;
 use ottla_operations::size_limit::RETENTION_BYTES;
@@ -149,6 +149,26 @@ fn check_names(arguments: &CreateArguments) -> anyhow::Result<()> {
     }
 }
 
+fn print_created(
+    output: Output,
+    name: &str,
+    created: CreatedTopic,
+    dry_run: bool,
+) -> anyhow::Result<()> {
+    let known = created.is_described().then_some(created);
+    let result = json!({
+        "topic": name,
+        "partitions": known.map(|it| it.partitions),
+        "replication_factor": known.map(|it| it.replication_factor),
+    });
+    let counts = known.map_or_else(String::new, |it| {
+        let partitions = count_of(it.partitions, "partition");
+        format!(" ({partitions}, replication factor {})", it.replication_factor)
+    });
+    let verb = if dry_run { "Would create" } else { "Created" };
+    output.outcome(Some(!dry_run), result, format_args!("{verb} topic {name}{counts}"))
+}
+
 async fn create(output: Output, admin: &Admin, arguments: &CreateArguments) -> anyhow::Result<()> {
     check_names(arguments)?;
     let configs = config_pairs("--config", &arguments.config)?;
@@ -173,14 +193,13 @@ async fn create(output: Output, admin: &Admin, arguments: &CreateArguments) -> a
             }
             Err(error) => failures.push(error.to_string()),
             Ok(created) => {
-                let (partitions, factor) = (created.partitions, created.replication_factor);
-                let result = json!({ "topic": name, "partitions": partitions, "replication_factor": factor });
-                let verb = if dry_run { "Would create" } else { "Created" };
-                let partitions = count_of(partitions, "partition");
-                let message =
-                    format_args!("{verb} topic {name} ({partitions}, replication factor {factor})");
-                output.outcome(Some(!dry_run), result, message)?;
-                if !dry_run {
+                let factor = created.replication_factor;
+                print_created(output, &name, created, dry_run)?;
+                if !created.is_described() {
+                    if !configs.is_empty() {
+                        config_warnings::unchecked();
+                    }
+                } else if !dry_run {
                     config_warnings::after_creation(admin, &name, &configs).await;
                 } else if let (Some(minimum), Ok(factor)) = (minimum, usize::try_from(factor))
                     && let Some(warning) = min_in_sync(&name, minimum, factor)

@@ -206,8 +206,13 @@ async fn create_topic(arguments: &Topics, admin: &Admin) -> anyhow::Result<()> {
             Ok(())
         }
         Err(error) => Err(error.into()),
-        Ok(_) => {
-            config_warnings::after_creation(admin, &name, &Vec::from_iter(topic.configs)).await;
+        Ok(created) => {
+            let configs = Vec::from_iter(topic.configs);
+            if created.is_described() {
+                config_warnings::after_creation(admin, &name, &configs).await;
+            } else if !configs.is_empty() {
+                config_warnings::unchecked();
+            }
             print(format_args!("Created topic {name}."))
         }
     }

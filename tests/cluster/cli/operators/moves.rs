@@ -287,6 +287,7 @@ async fn a_drain_prints_json_and_has_metrics_and_its_copy_is_not_under_replicate
     let balanced = site.run("cluster balance").await;
     assert!(balanced.stderr.contains("ottla cluster undrain 1"), "{balanced:?}");
     assert!(balanced.stdout.contains("The rest of the cluster is balanced"), "{balanced:?}");
-    assert_eq!(json("cluster undrain 1").await, json!({ "broker": 1, "state": "undrained" }));
+    let undrained = json!({ "broker": 1, "state": "undrained", "changed": true });
+    assert_eq!(json("cluster undrain 1").await, undrained);
     site.brokers.stop().await;
 }

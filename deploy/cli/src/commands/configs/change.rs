@@ -82,7 +82,8 @@ impl Target<'_> {
             described => described.ok(),
         };
         alter(self.admin, self.resource.clone(), changes.to_vec()).await?;
-        Ok(before)
+        // A logger's level is shown alike whether it is set or inherited.
+        Ok(before.filter(|_| self.resource.kind != ConfigResourceType::BrokerLogger))
     }
 
     fn own<'e>(&self, entries: &'e Option<Vec<ConfigEntry>>, key: &str) -> Option<&'e ConfigEntry> {
@@ -129,7 +130,16 @@ fn has_value(entry: &ConfigEntry, value: &str) -> bool {
         let text = if is_boolean { text.to_ascii_lowercase() } else { text.to_owned() };
         Vec::from_iter(text.split(',').map(|item| item.trim().to_owned()))
     };
+    // Brokers print fractions in their own way. Whole numbers can be too large for an `f64`.
+    let is_same_number = |present: &str| match (present.parse::<i64>(), value.parse::<i64>()) {
+        (Ok(present), Ok(new)) => present == new,
+        (Ok(_), Err(_)) => false,
+        _ => present.parse::<f64>().is_ok_and(|present| value.parse() == Ok(present)),
+    };
     entry.ignored().next().is_none()
         && !entry.name.ends_with(".location")
-        && entry.value.as_deref().is_some_and(|present| items(present) == items(value))
+        && entry
+            .value
+            .as_deref()
+            .is_some_and(|present| items(present) == items(value) || is_same_number(present))
 }

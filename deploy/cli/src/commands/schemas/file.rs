@@ -29,14 +29,20 @@ impl SchemaFile {
     pub(super) async fn read(&self, registry: &RegistryClient) -> anyhow::Result<Schema> {
         let text = files::text_or_stdin(&self.file)?;
         let given = self.schema_type.as_deref().map(str::to_ascii_uppercase);
-        let schema_type = match given.or_else(|| type_of(&self.file, &text).map(str::to_owned)) {
+        let (found, mut schema) = match unwrapped(&text) {
+            Some(schema) => (Some(schema.schema_type.clone()), schema),
+            None => (
+                type_of(&self.file, &text).map(str::to_owned),
+                Schema { text, ..Schema::default() },
+            ),
+        };
+        schema.schema_type = match given.or(found) {
             Some(schema_type) => schema_type,
             None => {
                 let latest = registry.version(&self.subject, None).await;
                 latest.map_or("AVRO".to_owned(), |latest| latest.schema.schema_type)
             }
         };
-        let mut references = Vec::new();
         for flag in &self.reference {
             let expected =
                 || misuse(format!("--reference {flag}: expected NAME=SUBJECT[:VERSION]"));
@@ -46,14 +52,31 @@ impl SchemaFile {
                 Some(numbered) => numbered,
                 None => (target, registry.version(target, None).await?.version),
             };
-            references.push(Reference {
+            schema.references.retain(|it| it.name != name);
+            schema.references.push(Reference {
                 name: name.to_owned(),
                 subject: subject.to_owned(),
                 version,
             });
         }
-        Ok(Schema { schema_type, text, references, ..Schema::default() })
+        Ok(schema)
     }
+}
+
+/// The schema in the output of `ottla schemas get --json`, or in a registry's response.
+fn unwrapped(text: &str) -> Option<Schema> {
+    let Ok(Value::Object(mut fields)) = serde_json::from_str(text) else { return None };
+    // No schema has an ID or a subject beside a text that is called `schema`.
+    if !["id", "subject"].iter().any(|key| fields.contains_key(*key)) {
+        return None;
+    }
+    for (printed, sent) in [("type", "schemaType"), ("rule_set", "ruleSet")] {
+        if let Some(value) = fields.remove(printed) {
+            fields.insert(sent.to_owned(), value);
+        }
+    }
+    let schema: Schema = serde_json::from_value(fields.into()).ok()?;
+    ["AVRO", "PROTOBUF", "JSON"].contains(&schema.schema_type.as_str()).then_some(schema)
 }
 
 /// `None` for what both Avro and JSON Schema allow, such as `{"type":"string"}`.
@@ -78,6 +101,17 @@ fn type_of(file: &Path, text: &str) -> Option<&'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_printed_version_stands_for_its_schema() {
+        let printed = r#"{"id":1,"type":"JSON","references":[],"rule_set":null,"schema":"{}"}"#;
+        let schema = unwrapped(printed).unwrap();
+        assert_eq!((&*schema.schema_type, &*schema.text), ("JSON", "{}"));
+        assert_eq!(unwrapped(r#"{"subject":"s","schema":"\"int\""}"#).unwrap().schema_type, "AVRO");
+        for schema in [r#"{"id":"urn:a","type":"object","schema":"x"}"#, r#"{"id":"urn:a"}"#] {
+            assert_eq!(unwrapped(schema), None, "{schema}");
+        }
+    }
 
     #[test]
     fn the_type_follows_from_the_name_or_the_content() {

@@ -64,7 +64,8 @@ async fn change_factor(
         "replicas of {topic} are being moved; wait until \"ottla cluster status\" shows none"
     );
     let plan = replication_factor::plan(admin, topic, factor).await?;
-    let result = |is_complete: bool| json!({ "topic": topic, "replication_factor": factor, "complete": is_complete });
+    let result =
+        |done: bool| json!({ "topic": topic, "replication_factor": factor, "complete": done });
     if plan.partitions.is_empty() {
         let message = format_args!("Topic {topic} has replication factor {factor} already");
         return output.unchanged(result(true), message);

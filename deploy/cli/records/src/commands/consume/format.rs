@@ -121,12 +121,14 @@ impl Template {
     }
 }
 
-/// The name of a format, such as `json`, or a template with braces. A mark for each record, such as
-/// `.` or `x\n`, is neither.
+/// The name of a format, such as `json`, or a template with braces or dollar signs. A mark for each
+/// record, such as `.` or `x\n`, is neither.
 fn is_of_other_tool(text: &str) -> bool {
-    let is_name = text.chars().all(|c| c.is_ascii_alphanumeric() || "-_=".contains(c));
+    const NAMES: [&str; 7] = ["avro", "csv", "json", "jsonl", "ndjson", "raw", "tsv"];
+    let is_name = text.chars().all(|c| c.is_ascii_alphanumeric() || "-_=".contains(c))
+        || NAMES.iter().any(|name| text.trim_end_matches("\\n").eq_ignore_ascii_case(name));
     let letters = text.chars().filter(char::is_ascii_alphabetic).count();
-    letters > 1 && (is_name || text.contains('{'))
+    letters > 1 && (is_name || text.contains(['{', '$']))
 }
 
 fn push_char(text: &mut Vec<u8>, c: char) {
@@ -199,7 +201,7 @@ mod tests {
 
     #[test]
     fn the_name_of_a_format_is_no_template() {
-        for text in ["json", "CSV", "json-lines", "{{.Value}}", "{value}\\n"] {
+        for text in ["json", "CSV", "json-lines", "json\\n", "$key", "{{.Value}}", "{value}\\n"] {
             assert!(Template::new(text).unwrap_err().contains("--json"), "{text}");
         }
         for text in ["", ".", "x\\n", "done\\n", "{\"v\":\"%s\"}"] {
