@@ -129,7 +129,7 @@ async fn log_dirs(
 }
 
 /// Whether all log directories of the broker are cordoned.
-pub(super) async fn is_cordoned(admin: &Admin, broker: BrokerId) -> Result<bool, OperationError> {
+pub async fn is_cordoned(admin: &Admin, broker: BrokerId) -> Result<bool, OperationError> {
     let unknown = |error: ClientError| OperationError::CordonUnknown { broker, error };
     let entries =
         configs::describe(admin, ConfigResource::broker(broker)).await.map_err(unknown)?;

@@ -51,12 +51,18 @@ pub async fn after_change(
     // Owners of topics seldom may see the brokers' configs, which few of their own depend on.
     let is_usual = |error: &ClientError| {
         resource.kind == ConfigResourceType::Topic
+            && !changes.iter().any(closes_to_dead_letters)
             && error.code() == Some(ErrorCode::ClusterAuthorizationFailed)
     };
     let failure = review.failure.filter(|error| !is_usual(error));
     let unchecked =
         failure.map(|error| format!("not all configs were checked for their effect ({error})"));
     concerned.map(|each| each.sentence).chain(unchecked).collect()
+}
+
+fn closes_to_dead_letters(change: &ConfigChange) -> bool {
+    let is_true = change.value.as_deref().is_some_and(|it| it.trim().eq_ignore_ascii_case("true"));
+    change.name == TAKES_DEAD_LETTERS && !is_true
 }
 
 struct Check<'a> {
@@ -130,8 +136,7 @@ impl Check<'_> {
         {
             self.review.found.extend(rules::of_topic_on_broker(name, &values, &broker));
         }
-        let is_changed = self.changes.iter().any(|change| change.name == TAKES_DEAD_LETTERS);
-        if is_changed && !values.is(TAKES_DEAD_LETTERS, "true") {
+        if self.changes.iter().any(closes_to_dead_letters) {
             let groups = self.groups_with_dead_letters_in(name).await?;
             self.review.found.extend(groups.iter().map(|it| rules::closed_to_group(name, it)));
         }
@@ -166,7 +171,12 @@ impl Check<'_> {
         };
         self.review.found = rules::of_group(&values, group.as_ref());
         let is_queue = group.is_none_or(|group| group.is_share_group());
-        if let Some(name) = values.own(DEAD_LETTER_TOPIC).filter(|it| is_queue && !it.is_empty()) {
+        let is_concerned =
+            self.changes.is_empty() || self.changes.iter().any(|it| it.name == DEAD_LETTER_TOPIC);
+        if let Some(name) = values.own(DEAD_LETTER_TOPIC).filter(|name| !name.is_empty())
+            && is_queue
+            && is_concerned
+        {
             let facts = self.dead_letter_facts(name).await;
             self.review.found.extend(rules::of_dead_letters(name, &facts));
         }
@@ -207,8 +217,10 @@ impl Check<'_> {
             let mut changes = self.changes.to_vec();
             changes.retain(|change| overridden.iter().all(|entry| entry.name != change.name));
             found.extend(entries.iter().flat_map(|entry| rules::contradicted(id, entry)));
-            let own_changes = if one.is_some() { self.changes } else { &[] };
-            found.extend(rules::of_controller(id, &entries, own_changes));
+            // After a change for all brokers, `overridden` has said it.
+            if self.running_brokers().len() > 1 && (one.is_some() || self.changes.is_empty()) {
+                found.extend(rules::of_controller(id, &entries, self.changes));
+            }
             found.extend(rules::of_broker(&Values::new(entries, resource.own_source(), &changes)));
             found.retain(|each| !self.review.found.contains(each));
             self.review.found.extend(found);

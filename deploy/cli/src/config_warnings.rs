@@ -12,8 +12,9 @@ pub(crate) async fn after_change(admin: &Admin, resource: &ConfigResource, made:
 }
 
 /// For a user who may create a topic, but not read its configs.
-pub(crate) fn unchecked() {
-    eprintln!("Warning: not all configs were checked for their effect (you may not read them)");
+pub(crate) fn unchecked(topic: &str) {
+    let reason = format!("you may not read those of {}", printable(topic));
+    eprintln!("Warning: not all configs were checked for their effect ({reason})");
 }
 
 pub(crate) async fn after_creation(admin: &Admin, topic: &str, configs: &[(String, String)]) {

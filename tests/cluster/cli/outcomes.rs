@@ -57,6 +57,8 @@ fn a_repeated_command_says_that_it_has_changed_nothing() {
         "configs set topic t retention.ms=1h cleanup.policy=compact,delete",
         "configs unset topic t retention.ms",
         "configs set topic t min.cleanable.dirty.ratio=0.40",
+        "configs set topic t retention.groups=1.10",
+        "configs set topic t retention.groups=1.1",
         "configs set broker all log.retention.ms=2d",
         "quotas set --client-id <default> producer_byte_rate=1GB",
     ] {
@@ -102,7 +104,7 @@ fn a_setting_without_effect_draws_a_warning_when_it_is_set_and_in_why() {
     shell.does_not_warn("configs set broker 1 log.retention.ms=1d");
     shell.says("configs set broker all log.retention.ms=2d", 0, "broker 1 keeps its own");
     shell.does_not_warn("configs set broker all cluster.healing=on");
-    shell.says("configs set broker 1 cluster.healing=off", 0, "another broker is the controller");
+    shell.does_not_warn("configs set broker 1 cluster.healing=off");
 
     shell.stdout("groups reset jobs --share --topic t --to earliest --execute");
     shell.says("configs set group jobs consumer.session.timeout.ms=50s", 0, "is a share group");

@@ -99,7 +99,7 @@ impl Values {
         self.0.get(key).map_or("", |value| value.text.trim())
     }
 
-    pub(super) fn is(&self, key: &str, text: &str) -> bool {
+    fn is(&self, key: &str, text: &str) -> bool {
         self.text(key).eq_ignore_ascii_case(text)
     }
 
@@ -331,7 +331,7 @@ pub(super) fn of_controller(
     let found = of_healing.filter(is_own).map(|ConfigEntry { name, .. }| {
         let sentence = format!(
             "{name} of broker {broker} has no effect while another broker is the controller; \
-             \"ottla configs set broker all\" sets it for the cluster"
+             set it for all brokers, then unset it for this one"
         );
         Ineffective::new(&[name], sentence)
     });
@@ -456,6 +456,27 @@ mod tests {
         assert!(flaw("dlq.a", Some(""), true).contains("it lacks"));
         assert!(flaw("a", Some(&enabled), false).contains("Use dlq.a"));
         assert_eq!(of_dead_letters("a", &DeadLetterFacts::default()), None);
+    }
+
+    #[test]
+    fn healing_is_not_for_one_broker_to_set() {
+        let entry = |source| ConfigEntry {
+            name: "cluster.healing".to_owned(),
+            value: Some("on".to_owned()),
+            source,
+            read_only: false,
+            is_sensitive: false,
+            synonyms: Vec::new(),
+            documentation: None,
+        };
+        let count = |source, made: &[_]| of_controller(BrokerId(1), &[entry(source)], made).len();
+        assert_eq!(count(ConfigSource::DynamicDefaultBroker, &[]), 0);
+        assert_eq!(count(ConfigSource::DynamicBroker, &[]), 1);
+        assert_eq!(count(ConfigSource::Default, &[ConfigChange::set("cluster.healing", "on")]), 1);
+        assert_eq!(
+            count(ConfigSource::DynamicBroker, &[ConfigChange::delete("cluster.healing")]),
+            0
+        );
     }
 
     #[test]

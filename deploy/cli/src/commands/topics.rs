@@ -197,7 +197,7 @@ async fn create(output: Output, admin: &Admin, arguments: &CreateArguments) -> a
                 print_created(output, &name, created, dry_run)?;
                 if !created.is_described() {
                     if !configs.is_empty() {
-                        config_warnings::unchecked();
+                        config_warnings::unchecked(&name);
                     }
                 } else if !dry_run {
                     config_warnings::after_creation(admin, &name, &configs).await;

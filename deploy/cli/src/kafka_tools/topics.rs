@@ -211,7 +211,7 @@ async fn create_topic(arguments: &Topics, admin: &Admin) -> anyhow::Result<()> {
             if created.is_described() {
                 config_warnings::after_creation(admin, &name, &configs).await;
             } else if !configs.is_empty() {
-                config_warnings::unchecked();
+                config_warnings::unchecked(&name);
             }
             print(format_args!("Created topic {name}."))
         }

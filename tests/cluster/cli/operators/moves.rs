@@ -270,7 +270,8 @@ async fn a_drain_prints_json_and_has_metrics_and_its_copy_is_not_under_replicate
         site.operator.json(&site.brokers, &Vec::from_iter(line.split(' '))).await
     };
     let started = json("cluster drain 1 --no-wait --throttle 1").await;
-    assert_eq!(started, json!({ "broker": 1, "state": "draining", "replicas_left": 1 }));
+    let draining = json!({ "broker": 1, "state": "draining", "replicas_left": 1, "changed": true });
+    assert_eq!(started, draining);
     site.until_replicas("orders", &[2, 1]).await;
     let address = site.brokers.broker(1).http_address.unwrap();
     let has_figures = async || {
@@ -283,7 +284,10 @@ async fn a_drain_prints_json_and_has_metrics_and_its_copy_is_not_under_replicate
     Polling::every_ms(50, TIMEOUT).until("the move is in the metrics", has_figures).await;
 
     let ended = json("cluster drain 1 --throttle 1GB").await;
-    assert_eq!(ended, json!({ "broker": 1, "state": "drained", "replicas_left": 0 }));
+    let mut end = json!({ "broker": 1, "state": "drained", "replicas_left": 0, "changed": null });
+    assert_eq!(ended, end);
+    end["changed"] = false.into();
+    assert_eq!(json("cluster drain 1").await, end);
     let balanced = site.run("cluster balance").await;
     assert!(balanced.stderr.contains("ottla cluster undrain 1"), "{balanced:?}");
     assert!(balanced.stdout.contains("The rest of the cluster is balanced"), "{balanced:?}");

@@ -25,19 +25,38 @@ pub(crate) async fn drain(
 ) -> anyhow::Result<()> {
     let admin = context.admin().await?;
     ensure_known(context, &admin, broker).await?;
+    let is_changed = match ask_running(&admin, broker, drain::is_cordoned(&admin, broker)).await? {
+        Some(false) => Some(true),
+        Some(true) if !drain::has_replicas(&admin, broker).await? => Some(false),
+        // A drain may be under way already.
+        _ => None,
+    };
     tokio::select! {
         left = move_replicas(context.output, &admin, broker, throttle, waits) => {
             let left = left?;
             let state = if left.is_some() { "draining" } else { "drained" };
             let replicas_left = left.unwrap_or(0);
             let row = json!({ "broker": broker.0, "state": state, "replicas_left": replicas_left });
-            if context.output.json { context.output.value(&row) } else { Ok(()) }
+            let message = format_args!("Nothing was changed: broker {broker} is drained already");
+            match context.output.json || is_changed == Some(false) {
+                true => context.output.outcome(is_changed, row, message),
+                false => Ok(()),
+            }
         }
         Ok(()) = tokio::signal::ctrl_c() => {
             eprintln!("The controller continues; \"ottla cluster undrain {broker}\" stops it");
             Err(Interrupted.into())
         }
     }
+}
+
+/// `None` if the broker is down, or does not answer the question.
+async fn ask_running<E>(
+    admin: &Admin,
+    broker: BrokerId,
+    question: impl Future<Output = Result<bool, E>>,
+) -> anyhow::Result<Option<bool>> {
+    Ok(if drain::is_up(admin, broker).await? { question.await.ok() } else { None })
 }
 
 /// Fails for an unknown broker: one that is not registered and has neither replicas nor configs.
@@ -86,19 +105,18 @@ async fn move_replicas(
 pub(crate) async fn undrain(context: &Context, broker: BrokerId) -> anyhow::Result<()> {
     let admin = context.admin().await?;
     ensure_known(context, &admin, broker).await?;
-    // Only a running broker can tell.
-    let was_open = drain::is_up(&admin, broker).await?
-        && drain::has_cordon(&admin, broker).await.is_ok_and(|has_cordon| !has_cordon);
+    let had_cordon = ask_running(&admin, broker, drain::has_cordon(&admin, broker)).await?;
     let reply = drain::undo(&admin, broker).await?;
     if reply.plan(Goal::Drain(broker)).is_some_and(|report| report.moving > 0) {
         until_reverted(&admin).await?;
     }
     let result = json!({ "broker": broker.0, "state": "undrained" });
-    let message = match was_open {
-        true => format!("Nothing was changed: broker {broker} is not drained"),
-        false => format!("Broker {broker} accepts new replicas again"),
+    let message = match had_cordon {
+        Some(false) => format!("Nothing was changed: broker {broker} is not drained"),
+        Some(true) => format!("Broker {broker} accepts new replicas again"),
+        None => format!("Broker {broker} may get new replicas"),
     };
-    context.output.outcome(Some(!was_open), result, message)
+    context.output.outcome(had_cordon, result, message)
 }
 
 /// Drains a broker and, once it is stopped, removes its registration and its configs.

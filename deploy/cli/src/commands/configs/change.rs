@@ -130,11 +130,10 @@ fn has_value(entry: &ConfigEntry, value: &str) -> bool {
         let text = if is_boolean { text.to_ascii_lowercase() } else { text.to_owned() };
         Vec::from_iter(text.split(',').map(|item| item.trim().to_owned()))
     };
-    // Brokers print fractions in their own way. Whole numbers can be too large for an `f64`.
-    let is_same_number = |present: &str| match (present.parse::<i64>(), value.parse::<i64>()) {
-        (Ok(present), Ok(new)) => present == new,
-        (Ok(_), Err(_)) => false,
-        _ => present.parse::<f64>().is_ok_and(|present| value.parse() == Ok(present)),
+    // Brokers print 0.50 as 0.5.
+    let is_same_number = |present: &str| {
+        entry.name.ends_with(".ratio")
+            && present.parse::<f64>().is_ok_and(|present| value.parse() == Ok(present))
     };
     entry.ignored().next().is_none()
         && !entry.name.ends_with(".location")

@@ -106,7 +106,8 @@ pub(super) async fn promote(context: &Context, arguments: PromoteArguments) -> a
     }
     if output.json {
         let (topics, paused_ms) = (reply.opened, reply.paused_ms);
-        output.value(&json!({ "mirror": name, "topics": topics, "paused_ms": paused_ms }))?;
+        let result = json!({ "mirror": name, "topics": topics, "paused_ms": paused_ms });
+        output.outcome(Some(!topics.is_empty()), result, "")?;
         return advise(context, &admin, &name).await;
     }
     if reply.opened.is_empty() {
@@ -211,7 +212,8 @@ pub(super) async fn failover(
     let request = MirrorRequest::Failover { name: name.clone(), topics };
     let opened = open(&admin, &name, &request).await?.opened;
     if output.json {
-        return output.value(&json!({ "mirror": name, "topics": opened }));
+        let result = json!({ "mirror": name, "topics": opened });
+        return output.outcome(Some(!opened.is_empty()), result, "");
     }
     if opened.is_empty() {
         output.line("No topic is left to fail over")?;
@@ -318,7 +320,8 @@ pub(super) async fn recopy(context: &Context, arguments: RecopyArguments) -> any
     let request = MirrorRequest::Recopy { name: name.clone(), topics, from_start };
     let topics = admin.change_mirror(&request).await?.topics;
     if output.json {
-        return output.value(&json!({ "mirror": name, "topics": topics }));
+        let result = json!({ "mirror": name, "topics": topics });
+        return output.outcome(Some(!topics.is_empty()), result, "");
     }
     output.line(format_args!(
         "Copying {} again: {}",

@@ -115,7 +115,7 @@ pub(super) async fn reverse(
     let request = MirrorRequest::Create { name: name.clone(), settings, reverse: true };
     let topics = connect_source(&admin, &request).await?.topics;
     if output.json {
-        return output.value(&json!({ "mirror": name, "topics": topics }));
+        return output.done(json!({ "mirror": name, "topics": topics }), "");
     }
     let (count, names) = (count_of(topics.len(), "topic"), some_of(&topics));
     output.line(format_args!("Created mirror {name}, and reversed {count}: {names}"))?;

@@ -79,7 +79,9 @@ pub(crate) async fn run(
             count => format!("Cancelled {}", count_of(count, "reassignment")),
         };
         let result = json!({ "cancelled": cancelled.len() });
-        output.outcome(Some(!cancelled.is_empty()), result, message)?;
+        // Throttles are removed without a look at them.
+        let is_known = !cancelled.is_empty() || arguments.preserve_throttles;
+        output.outcome(is_known.then_some(!cancelled.is_empty()), result, message)?;
         return clear_throttles(output, admin, arguments, &plan).await;
     }
     if arguments.generate.is_empty() || arguments.brokers.is_empty() {
@@ -153,7 +155,7 @@ async fn clear_throttles(
         return Ok(());
     }
     let Some(brokers) = throttles::clear_if_idle(admin, plan).await? else { return Ok(()) };
-    output.remark(format_args!("Removed replication throttles from brokers {}", id_list(&brokers)))
+    output.remark(format_args!("No replication throttle is left on brokers {}", id_list(&brokers)))
 }
 
 async fn print_progress(output: Output, admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
