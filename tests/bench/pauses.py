@@ -3,7 +3,7 @@
 
 Servers have their default settings, and so have clients, apart from librdkafka with short timeouts. Each producer sends 20 records a
 second to six partitions with three replicas. The pause is the longest time that a record waits for its acknowledgement. The rounds take
-the brokers in turn, and a fault lasts until all producers write again. A broker that vanishes is killed, and nothing of it gets out.
+the brokers in turn, and a fault lasts until all producers write again. A broker that vanishes freezes, and its packets are dropped.
 """
 
 import argparse
@@ -26,7 +26,7 @@ from servers.ports import free_ports
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 TOPIC, PARTITIONS, TIMEOUT_S = "pauses", 6, 400
-FAULTS = {"is killed": signal.SIGKILL, "freezes": signal.SIGSTOP, "vanishes": signal.SIGKILL}
+FAULTS = {"is killed": signal.SIGKILL, "freezes": signal.SIGSTOP, "vanishes": signal.SIGSTOP}
 # Those of docs/develop/clients.md.
 SHORT_TIMEOUTS = {"enable.idempotence": True, "socket.timeout.ms": 10000, "socket.connection.setup.timeout.ms": 5000}
 
