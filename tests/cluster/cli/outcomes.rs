@@ -57,7 +57,7 @@ fn a_repeated_command_says_that_it_has_changed_nothing() {
         "configs set topic t retention.ms=1h cleanup.policy=compact,delete",
         "configs unset topic t retention.ms",
         "configs set topic t min.cleanable.dirty.ratio=0.40",
-        "configs set topic t retention.groups=1.10",
+        "configs set topic t retention.bytes=1GB retention.groups=1.10",
         "configs set topic t retention.groups=1.1",
         "configs set broker all log.retention.ms=2d",
         "quotas set --client-id <default> producer_byte_rate=1GB",
