@@ -10,7 +10,9 @@
 //! 2. If all members have known losses, a replica wins that has everything that they should have,
 //!    unless another replica has a later epoch among those records. A damaged member leads only if
 //!    no other replica has any of what it lost.
-//! 3. If a log is newer than the tree, the members mean nothing and the most complete log wins.
+//! 3. If a log is newer than the tree, the members mean nothing and the most complete log wins. If
+//!    that has losses and only one batch of its last epoch, the epoch may be damaged too, so rule 2
+//!    applies to it.
 //! 4. The election waits for replicas that have not reported, the longer the less the winner can be
 //!    trusted; in cases 2 and 3 without a limit.
 
@@ -83,7 +85,10 @@ fn compare(
         reports.iter().any(|other| is_eligible(other) && disputes(&other.1, &entry.1))
     };
     let winner = if is_tree_old {
-        best(reports, |_| true)
+        best(reports, |_| true).and_then(|newest| {
+            let is_doubtful = !is_whole(&newest) && newest.1.is_epoch_unconfirmed;
+            if is_doubtful { substitute(newest, reports) } else { Some(newest) }
+        })
     } else if let Some(member) = best(reports, |entry| is_eligible(entry) && !is_disputed(entry)) {
         sessions = Some(1);
         match member.1.history {

@@ -99,6 +99,17 @@ fn the_isr_of_an_old_tree_does_not_count() {
 }
 
 #[test]
+fn one_batch_of_a_new_epoch_does_not_let_a_damaged_log_hide_what_others_have() {
+    let mut newest = in_epoch_two(log(3, 100, AheadOfTree), 99);
+    let winners = |newest, end| compared(&[3], &[log(1, end, Closed), newest]).winners;
+    assert_eq!(winners(damaged(newest, 40), 100), ids(&[3]), "several batches prove the epoch");
+    newest.1.is_epoch_unconfirmed = true;
+    assert_eq!(winners(newest, 100), ids(&[3]), "it lacks nothing");
+    assert_eq!(winners(damaged(newest, 40), 100), ids(&[]), "an operator has to choose");
+    assert_eq!(winners(damaged(newest, 40), 40), ids(&[3]));
+}
+
+#[test]
 fn an_epoch_of_one_batch_does_not_outweigh_a_member_with_other_records_there() {
     let lone = |mut entry: Entry| {
         entry.1.is_epoch_unconfirmed = true;
