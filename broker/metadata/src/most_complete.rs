@@ -11,8 +11,8 @@
 //!    unless another replica has a later epoch among those records. A damaged member leads only if
 //!    no other replica has any of what it lost.
 //! 3. If a log is newer than the tree, the members mean nothing and the most complete log wins. If
-//!    that has losses and only one batch of its last epoch, the epoch may be damaged too, so rule 2
-//!    applies to it.
+//!    that has losses and only one batch of its last epoch, the epoch may be damaged too. It then
+//!    leads only if no other replica has any of what it lost.
 //! 4. The election waits for replicas that have not reported, the longer the less the winner can be
 //!    trusted; in cases 2 and 3 without a limit.
 
@@ -37,6 +37,20 @@ pub struct LogComparison {
     pub awaited: Vec<BrokerId>,
     /// How many session timeouts to wait for them; `None` for no limit.
     pub sessions: Option<u32>,
+    /// The most complete log, whatever it lacks.
+    longest: Option<BrokerId>,
+    is_tree_old: bool,
+}
+
+impl LogComparison {
+    /// The outcome of an election that does not wait. `is_unclean` if no member is available.
+    /// Without winners, the ISR and the ELR decide only if they still mean something.
+    pub fn forced(mut self, is_unclean: bool, replicas: &[BrokerId]) -> Self {
+        if self.winners.is_empty() && (is_unclean || self.is_tree_old) {
+            (self.winners, self.unfit) = (Vec::from_iter(self.longest), replicas.to_vec());
+        }
+        self
+    }
 }
 
 type Entry = (BrokerId, ReportedLog);
@@ -108,8 +122,9 @@ fn compare(
     } else {
         best(reports, |entry| is_member(entry.0)).and_then(|damaged| substitute(damaged, reports))
     };
+    let longest = best(reports, |_| true).map(|entry| entry.0);
     let Some((leader, log)) = winner else {
-        return LogComparison { awaited, sessions, ..LogComparison::default() };
+        return LogComparison { awaited, sessions, longest, is_tree_old, ..Default::default() };
     };
     let is_in_sync = |entry: &&Entry| {
         let has_kept_up =
@@ -123,7 +138,7 @@ fn compare(
         true => partition.replicas.clone(),
         false => reports.iter().filter(|entry| !is_whole(entry)).map(|entry| entry.0).collect(),
     };
-    LogComparison { winners, unfit, awaited, sessions }
+    LogComparison { winners, unfit, awaited, sessions, longest, is_tree_old }
 }
 
 /// The most complete log that satisfies `condition`; of equal ones, an undamaged one, and then the

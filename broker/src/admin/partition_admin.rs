@@ -118,12 +118,15 @@ impl ClusterAdmin {
                     ElectionRules { unclean_allowed: true, ..rules_of(&self.config, image, name) };
                 // This ends the wait for the other logs; the best of those that are back leads.
                 let compared = compare_logs(image, topic, number);
-                let choose = |decided: ElectionDecision| match compared {
-                    Some(found) if !found.winners.is_empty() => {
-                        let state = with_winners(decided.state, partition, found, rules);
-                        ElectionDecision { state, ..decided }
+                let choose = |decided: ElectionDecision| {
+                    let is_unclean = decided.kind == ElectionKind::Unclean;
+                    match compared.map(|found| found.forced(is_unclean, &partition.replicas)) {
+                        Some(found) if !found.winners.is_empty() => {
+                            let state = with_winners(decided.state, partition, found, rules);
+                            ElectionDecision { state, ..decided }
+                        }
+                        _ => decided,
                     }
-                    _ => decided,
                 };
                 election.decide(rules).map(choose).ok_or(ErrorCode::EligibleLeadersNotAvailable)
             }

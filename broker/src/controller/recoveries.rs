@@ -68,8 +68,7 @@ impl Recoveries {
             }
             let rules =
                 *known_rules.entry(topic.name.clone()).or_insert_with(|| rules(&topic.name));
-            let has_winner = !comparison.winners.is_empty();
-            if !has_winner || !comparison.awaited.is_empty() {
+            if comparison.winners.is_empty() || !comparison.awaited.is_empty() {
                 // Who allows unclean elections prefers any leader to a long wait.
                 let sessions = if rules.unclean_allowed { 1 } else { comparison.sessions? };
                 let name = (election.topic.clone(), election.partition);
@@ -80,10 +79,11 @@ impl Recoveries {
                 }
                 warn!(
                     topic = %election.topic, partition = election.partition,
-                    brokers = ?comparison.awaited, "electing a leader without these replicas' logs"
+                    awaited = ?comparison.awaited, "electing a leader whose log may be incomplete"
                 );
             }
-            Some(match has_winner {
+            let comparison = comparison.forced(false, &partition.replicas);
+            Some(match !comparison.winners.is_empty() {
                 true => {
                     let state = with_winners(election.state, partition, comparison, rules);
                     Election { state, kind: ElectionKind::MostComplete, ..election }

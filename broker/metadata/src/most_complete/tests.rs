@@ -110,6 +110,20 @@ fn one_batch_of_a_new_epoch_does_not_let_a_damaged_log_hide_what_others_have() {
 }
 
 #[test]
+fn a_forced_election_takes_the_longest_log_unless_a_member_counts() {
+    let forced = |reports: &[Entry], is_unclean| {
+        compared(&[3], reports).forced(is_unclean, &ids(&[1, 2, 3])).winners
+    };
+    let (short, long) = (log(1, 10, Closed), log(2, 90, Closed));
+    assert_eq!(forced(&[short, long], true), ids(&[2]));
+    assert_eq!(forced(&[short, long], false), ids(&[]), "the member has yet to report");
+    assert_eq!(forced(&[short, long, damaged(log(3, 100, Closed), 40)], false), ids(&[]));
+    let mut newest = damaged(in_epoch_two(log(2, 100, AheadOfTree), 99), 0);
+    newest.1.is_epoch_unconfirmed = true;
+    assert_eq!(forced(&[log(3, 10, Closed), newest], false), ids(&[2]));
+}
+
+#[test]
 fn an_epoch_of_one_batch_does_not_outweigh_a_member_with_other_records_there() {
     let lone = |mut entry: Entry| {
         entry.1.is_epoch_unconfirmed = true;

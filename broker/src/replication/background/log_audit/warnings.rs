@@ -94,7 +94,8 @@ fn reason(image: &MetadataImage, name: &TopicPartition) -> Option<String> {
     if is_stuck {
         return Some(
             "has no replica that is known to have all records (put a whole copy in place of the \
-             damaged one, or stop that broker and run \"ottla topics elect --unclean\")"
+             damaged one; \"ottla topics elect --unclean\" gives up what the damaged replica \
+             lacks or, if you stop its broker first, what only it has)"
                 .to_owned(),
         );
     }
