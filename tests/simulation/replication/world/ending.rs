@@ -1,5 +1,5 @@
 //! The last part of a run. The partition has recovered from the faults that pass; now comes one
-//! that stays. A majority of the brokers is healthy, so writes have to go on.
+//! that stays. While a majority of the replicas is healthy, writes have to go on.
 
 use super::*;
 
@@ -31,7 +31,13 @@ impl ReplicationWorld {
                 (0..self.brokers.len()).for_each(|at| self.crash(at, true));
             }
         }
+        let is_healthy = |broker: &&Broker| !broker.is_gone && broker.log.missing.is_empty();
+        let healthy = self.brokers.iter().filter(is_healthy).count();
         self.run_until(self.now + PAUSE_MAX)?;
+        // A replica that has lost records gives way to any other member, even to one that is gone.
+        if 2 * healthy < self.brokers.len() && self.waits_for_operator() {
+            return Ok(());
+        }
         let before = self.acknowledged.len();
         let epoch = self.tree.state.leader_epoch;
         self.run_until(self.now + WATCHED)?;
@@ -40,6 +46,21 @@ impl ReplicationWorld {
             return Err(BrokenInvariant { invariant: "a healthy majority makes progress", what });
         }
         self.check_epoch(epoch, "the new leader stays")
+    }
+
+    /// Whether all members are gone, and a forced election would keep every acknowledged record.
+    fn waits_for_operator(&self) -> bool {
+        let PartitionState { isr, elr, .. } = &self.tree.state;
+        let left = || self.brokers.iter().filter(|broker| !broker.is_gone);
+        let longest = left().max_by_key(|broker| (broker.log.last_epoch(), broker.log.end()));
+        let has_all = |broker: &Broker| {
+            self.acknowledged.iter().all(|(offset, value)| {
+                let held = broker.log.records.get(*offset as usize).map(|record| record.value);
+                held == Some(*value) || self.is_given_up(*value)
+            })
+        };
+        left().all(|broker| !isr.contains(&broker.id) && !elr.contains(&broker.id))
+            && longest.is_some_and(has_all)
     }
 
     fn have_all_lost_records(&self) -> bool {
