@@ -230,7 +230,8 @@ impl Recovery<'_> {
         let lacks_placeholder =
             self.repairable.borrow().iter().any(|range| (range.first..range.next).contains(&end));
         // A marker is indexed after it is written, which only a power cut can reverse.
-        let lacks_marker = self.options.is_same_boot && self.evidence.borrow().has_abort_from(end);
+        let lacks_marker =
+            self.options.is_same_boot && self.evidence.borrow().has_abort_from(end, &segments);
         if self.options.may_lack_end || lacks_marker {
             self.note_lost_end(end)?;
         } else if lacks_placeholder || self.has_lost_ranges.get() {

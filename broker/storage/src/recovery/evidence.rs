@@ -69,10 +69,18 @@ impl Evidence {
         });
     }
 
-    /// Whether the transaction index has a marker at this offset or behind it.
-    pub(super) fn has_abort_from(&self, offset: i64) -> bool {
+    /// Whether the transaction index had a marker at `end` or behind it. An entry is only damaged
+    /// if `segments` have an earlier marker of its transaction.
+    pub(super) fn has_abort_from(&self, end: i64, segments: &[Arc<Segment>]) -> bool {
+        let is_in_log = |entry: &AbortedEntry| {
+            let is_same = |other: &AbortedEntry| {
+                (other.producer_id, other.first_offset) == (entry.producer_id, entry.first_offset)
+                    && other.last_offset < end
+            };
+            segments.iter().any(|it| it.state().read().aborted.entries().iter().any(is_same))
+        };
         let mut entries = self.aborted.iter().flat_map(BTreeMap::values).flatten();
-        entries.any(|entry| entry.last_offset >= offset)
+        entries.any(|entry| entry.last_offset >= end && !is_in_log(entry))
     }
 
     /// Takes the newest snapshot, unless it has one.

@@ -20,6 +20,7 @@ enum Accident {
     CutShort,
     /// The lowest bit of the byte at this many sixths of the file.
     Flipped(usize),
+    FlippedAt(usize),
     OlderCopy,
 }
 
@@ -127,6 +128,7 @@ fn check(is_clean: bool, file: &Path, accident: Accident) {
         // At the end of an entry of `.txnindex`.
         Accident::CutShort => bytes.truncate(length.saturating_sub(34)),
         Accident::Flipped(sixths) => bytes[length * sixths / 6] ^= 1,
+        Accident::FlippedAt(place) => bytes[place] ^= 1,
         Accident::OlderCopy => bytes = older.get(file).cloned().unwrap_or(bytes),
     }
     match accident {
@@ -165,6 +167,18 @@ fn no_accident_to_one_file_loses_records_unnoticed_or_shows_aborted_ones() {
         for (file, accident) in ottla_testing::sample(cases, 7) {
             check(is_clean, file, accident);
         }
+    }
+}
+
+#[test]
+fn a_transaction_index_that_puts_a_marker_beyond_the_log_is_no_loss() {
+    /// The second byte of the first entry's marker offset.
+    const PLACE: usize = 19;
+    for is_clean in [true, false] {
+        let files = contents(stopped(is_clean).dir.path());
+        let indexes = files.keys().filter(|it| it.extension().is_some_and(|it| it == "txnindex"));
+        let checked = indexes.inspect(|file| check(is_clean, file, Accident::FlippedAt(PLACE)));
+        assert_eq!(checked.count(), 3);
     }
 }
 
