@@ -145,6 +145,9 @@ async fn a_queue_that_would_skip_or_drop_records_says_so() {
     let set = "ottla config set group workers errors.deadletterqueue.topic.name";
     let warning = stderr(&format!("{set}=jobs-dlq")).await;
     assert!(warning.contains("Use dlq.jobs-dlq"), "{warning}");
+    assert!(stderr(&format!("{set}=dlq.jobs")).await.contains("it does not exist"));
+    site.run("ottla topics create dlq.jobs --config errors.deadletterqueue.group.enable=true")
+        .await;
     assert_eq!(stderr(&format!("{set}=dlq.jobs")).await, "");
 
     site.run("ottla config set group workers share.delay.header=due").await;
