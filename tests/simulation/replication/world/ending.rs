@@ -34,7 +34,7 @@ impl ReplicationWorld {
         let is_healthy = |broker: &&Broker| !broker.is_gone && broker.log.missing.is_empty();
         let healthy = self.brokers.iter().filter(is_healthy).count();
         self.run_until(self.now + PAUSE_MAX)?;
-        // A replica that has lost records gives way to any other member, even to one that is gone.
+        // A replica that has lost records leaves the ELR even if the only other member is gone.
         if 2 * healthy < self.brokers.len() && self.waits_for_operator() {
             return Ok(());
         }
