@@ -1,7 +1,7 @@
 //! The steps around a drain, which the controller makes: looks at a broker's cordon, lifts it, and
 //! removes the broker.
 
-use ottla_client::admin::{Admin, ConfigChange, ConfigResource};
+use ottla_client::admin::{Admin, ConfigChange, ConfigResource, ConfigSource};
 use ottla_common::cluster_tree::{ConfigKind, ConfigOverrides};
 use ottla_common::coordination::client::{Client, CoordinationClientError};
 use ottla_common::coordination::protocol::{CoordinationError, Op};
@@ -126,6 +126,13 @@ async fn log_dirs(
     let no_topics: &[&str] = &[];
     let dirs = admin.describe_log_dirs(broker, Some(no_topics)).await;
     dirs.map_err(|error| OperationError::CordonUnknown { broker, error })
+}
+
+/// Whether the broker has the cordon that a drain sets.
+pub async fn has_own_cordon(admin: &Admin, broker: BrokerId) -> Result<bool, ClientError> {
+    let entries = configs::describe(admin, ConfigResource::broker(broker)).await?;
+    let mut own = entries.iter().filter(|entry| entry.source == ConfigSource::DynamicBroker);
+    Ok(own.any(|entry| entry.name == CORDON && entry.value.as_deref() == Some("*")))
 }
 
 /// Whether all log directories of the broker are cordoned.

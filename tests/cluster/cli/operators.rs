@@ -206,6 +206,8 @@ async fn a_cordon_in_the_file_counts_however_it_spells_the_path_and_outlasts_und
     assert_eq!(operator.state_of_first(&brokers).await, "drained");
     let refused = operator.run(&brokers, &["cluster", "undrain", "1"]).await;
     assert!(refused.code == 1 && refused.stderr.contains("config file"), "{refused:?}");
+    let drained = operator.json(&brokers, &["cluster", "drain", "1"]).await;
+    assert_eq!(drained["changed"], true, "the drain sets a cordon of its own: {drained}");
     brokers.stop().await;
 }
 

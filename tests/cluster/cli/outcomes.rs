@@ -60,6 +60,8 @@ fn a_repeated_command_says_that_it_has_changed_nothing() {
         "configs set topic t retention.bytes=1GB retention.groups=1.10",
         "configs set topic t retention.groups=1.1",
         "configs set broker all log.retention.ms=2d",
+        "configs set broker all log.cleaner.io.max.bytes.per.second=1048576",
+        "configs set broker all log.cleaner.io.buffer.load.factor=0.80",
         "quotas set --client-id <default> producer_byte_rate=1GB",
     ] {
         for is_changed in [true, false] {

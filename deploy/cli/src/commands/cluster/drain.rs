@@ -25,7 +25,8 @@ pub(crate) async fn drain(
 ) -> anyhow::Result<()> {
     let admin = context.admin().await?;
     ensure_known(context, &admin, broker).await?;
-    let is_changed = match ask_running(&admin, broker, drain::is_cordoned(&admin, broker)).await? {
+    let had_cordon = ask_running(&admin, broker, drain::has_own_cordon(&admin, broker)).await?;
+    let is_changed = match had_cordon {
         Some(false) => Some(true),
         Some(true) if !drain::has_replicas(&admin, broker).await? => Some(false),
         // A drain may be under way already.

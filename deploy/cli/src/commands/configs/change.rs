@@ -132,7 +132,7 @@ fn has_value(entry: &ConfigEntry, value: &str) -> bool {
     };
     // Brokers print 0.50 as 0.5.
     let is_same_number = |present: &str| {
-        entry.name.ends_with(".ratio")
+        [".ratio", ".factor", ".per.second"].iter().any(|end| entry.name.ends_with(end))
             && present.parse::<f64>().is_ok_and(|present| value.parse() == Ok(present))
     };
     entry.ignored().next().is_none()

@@ -155,7 +155,10 @@ async fn clear_throttles(
         return Ok(());
     }
     let Some(brokers) = throttles::clear_if_idle(admin, plan).await? else { return Ok(()) };
-    output.remark(format_args!("No replication throttle is left on brokers {}", id_list(&brokers)))
+    output.remark(format_args!(
+        "Brokers {} have no replication throttle of their own",
+        id_list(&brokers)
+    ))
 }
 
 async fn print_progress(output: Output, admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
