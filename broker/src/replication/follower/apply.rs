@@ -72,7 +72,7 @@ pub(super) fn take_data(recipient: &Recipient, data: PartitionData) -> Result<()
         partition.following(leader_epoch)?.note_cleaned_everywhere(cleaned);
     }
     let records = match data.records {
-        Some(Records::Bytes(bytes)) => bytes,
+        Some(Records::Bytes(bytes)) => partition.log().local().fit_placeholder(bytes),
         _ => Bytes::new(),
     };
     let named = continuation(&data.unknown_tagged_fields);

@@ -153,8 +153,7 @@ impl Partition {
             if reader == Reader::Follower && self.log().is_before_local(end) {
                 return Err(ErrorCode::OffsetMovedToTieredStorage.into());
             }
-            read.diverging_epoch =
-                divergence(end, |epoch| self.replica.end_for_follower(epoch, is_copy));
+            read.diverging_epoch = divergence(end, |_| self.replica.end_for_follower(end, is_copy));
             if read.diverging_epoch.is_some() {
                 return Ok(Some(read));
             }

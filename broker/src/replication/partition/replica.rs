@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicI32, AtomicUsize, Ordering};
 use arc_swap::ArcSwap;
 use ottla_bucket::rules;
 use ottla_common::cluster_tree::RemoteLog;
+use ottla_storage::formats::checkpoints::OffsetRange;
 use ottla_storage::formats::leader_epochs::EpochEnd;
 use ottla_storage::trusted_clock::TrustedClock;
 use parking_lot::Mutex;
@@ -221,10 +222,21 @@ impl Replica {
         }
     }
 
-    /// Where an epoch ends, as the leader tells its followers.
-    pub(super) fn end_for_follower(&self, epoch: i32, is_copy: bool) -> Option<EpochEnd> {
-        let log = self.log.local();
-        let end_of = |epoch| log.end_offset_for_leader_epoch(epoch);
+    /// Where the last epoch of a follower's log ends, as the leader tells it.
+    pub(super) fn end_for_follower(&self, end: LogEnd, is_copy: bool) -> Option<EpochEnd> {
+        let (log, epoch) = (self.log.local(), end.epoch);
+        // The placeholder of lost records has one epoch, although others may have begun in them.
+        let ends_with_placeholder = |own: EpochEnd| {
+            let spans = |lost: &OffsetRange| lost.first < own.end_offset && lost.next == end.offset;
+            own.epoch == epoch
+                && own.end_offset < end.offset
+                && log.damage().missing_offsets().iter().any(spans)
+        };
+        let end_of = |epoch| {
+            let own = log.end_offset_for_leader_epoch(epoch)?;
+            let end_offset = if ends_with_placeholder(own) { end.offset } else { own.end_offset };
+            Some(EpochEnd { end_offset, ..own })
+        };
         if !is_copy {
             return end_of(epoch);
         }
@@ -235,7 +247,7 @@ impl Replica {
     pub(crate) fn has_prefix(&self, end: LogEnd, is_copy: bool) -> bool {
         let log_end_offset = self.log.log_end_offset();
         !self.log.is_before_local(end)
-            && is_prefix(end, log_end_offset, |epoch| self.end_for_follower(epoch, is_copy))
+            && is_prefix(end, log_end_offset, |_| self.end_for_follower(end, is_copy))
     }
 
     /// Asks for a flush if a record that this replica took as a leader waits for one.
