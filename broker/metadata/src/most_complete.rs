@@ -15,6 +15,7 @@
 //!    leads only if no other replica has any of what it lost.
 //! 4. The election waits for replicas that have not reported, the longer the less the winner can be
 //!    trusted; in cases 2 and 3 without a limit.
+//! 5. If no replica wins, an unclean election takes the damaged member, or else the longest log.
 
 use std::cmp::Reverse;
 
@@ -37,20 +38,9 @@ pub struct LogComparison {
     pub awaited: Vec<BrokerId>,
     /// How many session timeouts to wait for them; `None` for no limit.
     pub sessions: Option<u32>,
-    /// The most complete log, whatever it lacks.
-    longest: Option<BrokerId>,
-    is_tree_old: bool,
-}
-
-impl LogComparison {
-    /// The outcome of an election that does not wait. `is_unclean` if no member is available.
-    /// Without winners, the ISR and the ELR decide only if they still mean something.
-    pub fn forced(mut self, is_unclean: bool, replicas: &[BrokerId]) -> Self {
-        if self.winners.is_empty() && (is_unclean || self.is_tree_old) {
-            (self.winners, self.unfit) = (Vec::from_iter(self.longest), replicas.to_vec());
-        }
-        self
-    }
+    /// Who leads after an unclean election, if there are no winners. `None` while a live member has
+    /// yet to report, since that may have all records.
+    pub last_resort: Option<BrokerId>,
 }
 
 type Entry = (BrokerId, ReportedLog);
@@ -72,11 +62,13 @@ pub fn compare_logs(
         (is_live(*broker) && log.leader_epoch == partition.leader_epoch).then_some((*broker, log))
     };
     let mut reports: Vec<Entry> = partition.replicas.iter().filter_map(report).collect();
-    // A log that awaits a repair leads only if no other is as complete.
+    // A replica that cannot serve well leads only if no other is as complete.
     reports.sort_by_key(|(broker, _)| {
         (
             image.impairments_of(*broker, topic.id, number).is_unreadable,
+            image.disk_of(*broker, topic.id, number).is_unfit(),
             image.lacks_service(*broker),
+            image.brokers.get(broker).is_some_and(|broker| broker.awaits_keys),
         )
     });
     Some(compare(partition, &reports, is_live))
@@ -122,9 +114,12 @@ fn compare(
     } else {
         best(reports, |entry| is_member(entry.0)).and_then(|damaged| substitute(damaged, reports))
     };
-    let longest = best(reports, |_| true).map(|entry| entry.0);
     let Some((leader, log)) = winner else {
-        return LogComparison { awaited, sessions, longest, is_tree_old, ..Default::default() };
+        let counts = |id: BrokerId| !is_tree_old && is_member(id);
+        let last_resort = (best(reports, |entry| counts(entry.0)).or_else(|| longest(reports)))
+            .filter(|_| !awaited.iter().any(|id| counts(*id) && is_live(*id)))
+            .map(|entry| entry.0);
+        return LogComparison { awaited, sessions, last_resort, ..LogComparison::default() };
     };
     let is_in_sync = |entry: &&Entry| {
         let has_kept_up =
@@ -138,7 +133,13 @@ fn compare(
         true => partition.replicas.clone(),
         false => reports.iter().filter(|entry| !is_whole(entry)).map(|entry| entry.0).collect(),
     };
-    LogComparison { winners, unfit, awaited, sessions, longest, is_tree_old }
+    LogComparison { winners, unfit, awaited, sessions, last_resort: None }
+}
+
+/// The most complete log, whatever it has lost, unless a whole one disputes its last epoch.
+fn longest(reports: &[Entry]) -> Option<Entry> {
+    let whole = || reports.iter().filter(|(_, log)| log.lost_from.is_none());
+    best(reports, |(_, log)| !whole().any(|(_, other)| disputes(other, log)))
 }
 
 /// The most complete log that satisfies `condition`; of equal ones, an undamaged one, and then the

@@ -31,7 +31,7 @@ use crate::controller::reassignment::{
     NoneInSync, assignment_op, cancelled, is_reassigning, reassigned_state, reassigned_to,
     state_op, target,
 };
-use crate::controller::recoveries::with_winners;
+use crate::controller::recoveries::after_comparison;
 use crate::controller::writes::{TreeChange, broker_epoch_check, topic_check};
 use crate::transfers::Transfer;
 
@@ -118,15 +118,9 @@ impl ClusterAdmin {
                     ElectionRules { unclean_allowed: true, ..rules_of(&self.config, image, name) };
                 // This ends the wait for the other logs; the best of those that are back leads.
                 let compared = compare_logs(image, topic, number);
-                let choose = |decided: ElectionDecision| {
-                    let is_unclean = decided.kind == ElectionKind::Unclean;
-                    match compared.map(|found| found.forced(is_unclean, &partition.replicas)) {
-                        Some(found) if !found.winners.is_empty() => {
-                            let state = with_winners(decided.state, partition, found, rules);
-                            ElectionDecision { state, ..decided }
-                        }
-                        _ => decided,
-                    }
+                let choose = |decided| match compared {
+                    Some(comparison) => after_comparison(decided, partition, comparison, rules),
+                    None => decided,
                 };
                 election.decide(rules).map(choose).ok_or(ErrorCode::EligibleLeadersNotAvailable)
             }

@@ -15,7 +15,7 @@ use ottla_metadata::most_complete::{LogComparison, compare_logs};
 use tokio::time::Instant;
 use tracing::warn;
 
-use super::election::{ElectionKind, ElectionRules};
+use super::election::{ElectionDecision, ElectionKind, ElectionRules};
 use super::leaders::{Election, PartitionName};
 
 #[derive(Debug)]
@@ -68,7 +68,13 @@ impl Recoveries {
             }
             let rules =
                 *known_rules.entry(topic.name.clone()).or_insert_with(|| rules(&topic.name));
-            if comparison.winners.is_empty() || !comparison.awaited.is_empty() {
+            let waits = match election.kind {
+                ElectionKind::Unclean => {
+                    comparison.awaited.iter().any(|id| image.is_electable(*id))
+                }
+                _ => comparison.winners.is_empty() || !comparison.awaited.is_empty(),
+            };
+            if waits {
                 // Who allows unclean elections prefers any leader to a long wait.
                 let sessions = if rules.unclean_allowed { 1 } else { comparison.sessions? };
                 let name = (election.topic.clone(), election.partition);
@@ -82,14 +88,10 @@ impl Recoveries {
                     awaited = ?comparison.awaited, "electing a leader whose log may be incomplete"
                 );
             }
-            let comparison = comparison.forced(false, &partition.replicas);
-            Some(match !comparison.winners.is_empty() {
-                true => {
-                    let state = with_winners(election.state, partition, comparison, rules);
-                    Election { state, kind: ElectionKind::MostComplete, ..election }
-                }
-                false => election,
-            })
+            let decided = ElectionDecision { state: election.state, kind: election.kind };
+            let ElectionDecision { state, kind } =
+                after_comparison(decided, partition, comparison, rules);
+            Some(Election { state, kind, ..election })
         };
         elections.into_iter().filter_map(review).collect()
     }
@@ -108,27 +110,38 @@ fn is_in_doubt(image: &MetadataImage, partition: &PartitionImage, election: &Ele
         elected.is_some_and(|broker| !broker.broker_epoch.began_by(partition.state_mzxid));
     match election.kind {
         ElectionKind::Clean => partition.leader.is_none() || has_restarted,
-        ElectionKind::Eligible => true,
+        ElectionKind::Eligible | ElectionKind::Unclean => true,
         _ => false,
     }
 }
 
 fn without_leader(election: Election, partition: &PartitionImage) -> Election {
     let (isr, elr) = (partition.isr.clone(), partition.elr.clone());
-    let state = PartitionState { leader: None, isr, elr, ..election.state };
+    let unclean_epoch = partition.unclean_epoch;
+    let state = PartitionState { leader: None, isr, elr, unclean_epoch, ..election.state };
     Election { state, kind: ElectionKind::Nobody, ..election }
 }
 
 /// `decided`, with the leader and the ISR that the comparison has found.
-pub(crate) fn with_winners(
-    decided: PartitionState,
+pub(crate) fn after_comparison(
+    decided: ElectionDecision,
     partition: &PartitionImage,
     comparison: LogComparison,
     rules: ElectionRules,
-) -> PartitionState {
-    let LogComparison { winners: isr, unfit, .. } = comparison;
-    let old = InSyncAndEligible { isr: &partition.isr, elr: &partition.elr };
-    let mut elr = eligible_after(old, &isr, rules.eligible_below(), &partition.replicas);
-    elr.retain(|broker| !unfit.contains(broker));
-    PartitionState { leader: isr.first().copied(), isr, elr, ..decided }
+) -> ElectionDecision {
+    let LogComparison { winners: isr, unfit, last_resort, .. } = comparison;
+    let ElectionDecision { mut state, mut kind } = decided;
+    if let Some(leader) = isr.first().copied() {
+        let old = InSyncAndEligible { isr: &partition.isr, elr: &partition.elr };
+        state.elr = eligible_after(old, &isr, rules.eligible_below(), &partition.replicas);
+        state.elr.retain(|broker| !unfit.contains(broker));
+        (state.leader, state.isr) = (Some(leader), isr);
+        if kind != ElectionKind::Unclean {
+            kind = ElectionKind::MostComplete;
+        }
+    } else if let Some(leader) = last_resort {
+        (state.leader, state.isr, state.elr) = (Some(leader), vec![leader], Vec::new());
+        (state.unclean_epoch, kind) = (Some(state.leader_epoch), ElectionKind::Unclean);
+    }
+    ElectionDecision { state, kind }
 }

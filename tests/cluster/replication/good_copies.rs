@@ -5,6 +5,7 @@
 
 mod one_witness;
 mod returning;
+mod unclean;
 mod wrong_znodes;
 
 use std::path::{Path, PathBuf};

@@ -110,17 +110,19 @@ fn one_batch_of_a_new_epoch_does_not_let_a_damaged_log_hide_what_others_have() {
 }
 
 #[test]
-fn a_forced_election_takes_the_longest_log_unless_a_member_counts() {
-    let forced = |reports: &[Entry], is_unclean| {
-        compared(&[3], reports).forced(is_unclean, &ids(&[1, 2, 3])).winners
-    };
+fn an_unclean_election_takes_the_longest_log_unless_a_member_counts() {
+    let last_resort = |reports: &[Entry]| compared(&[3], reports).last_resort.map(|id| id.0);
     let (short, long) = (log(1, 10, Closed), log(2, 90, Closed));
-    assert_eq!(forced(&[short, long], true), ids(&[2]));
-    assert_eq!(forced(&[short, long], false), ids(&[]), "the member has yet to report");
-    assert_eq!(forced(&[short, long, damaged(log(3, 100, Closed), 40)], false), ids(&[]));
+    assert_eq!(last_resort(&[short, long]), Some(2));
+    assert_eq!(last_resort(&[short, long, damaged(log(3, 100, Closed), 40)]), Some(3));
+    let partition =
+        PartitionImage { replicas: ids(&[1, 2, 3]), isr: ids(&[3]), ..Default::default() };
+    let early = compare(&partition, &[short, long], |_| true);
+    assert_eq!(early.last_resort, None, "the member has yet to report");
     let mut newest = damaged(in_epoch_two(log(2, 100, AheadOfTree), 99), 0);
     newest.1.is_epoch_unconfirmed = true;
-    assert_eq!(forced(&[log(3, 10, Closed), newest], false), ids(&[2]));
+    assert_eq!(last_resort(&[log(3, 10, Closed), newest]), Some(2));
+    assert_eq!(last_resort(&[log(3, 500, Closed), newest]), Some(3), "the epoch may be damaged");
 }
 
 #[test]
