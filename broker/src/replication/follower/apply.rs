@@ -72,9 +72,13 @@ pub(super) fn take_data(recipient: &Recipient, data: PartitionData) -> Result<()
         partition.following(leader_epoch)?.note_cleaned_everywhere(cleaned);
     }
     let records = match data.records {
-        Some(Records::Bytes(bytes)) => partition.log().local().fit_placeholder(bytes),
+        Some(Records::Bytes(bytes)) => bytes,
         _ => Bytes::new(),
     };
+    // Kept, those records could include a transaction whose marker only the placeholder gets.
+    if let Some(offset) = partition.log().local().start_of_leaders_gap(&records) {
+        tasks::block_in_place(|| partition.following(leader_epoch)?.truncate_to(offset))?;
+    }
     let named = continuation(&data.unknown_tagged_fields);
     let end = check_order(recipient, &records).map_err(FollowError::Append)?;
     // A deposed leader may have rewritten the file from which it was sending.

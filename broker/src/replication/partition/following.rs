@@ -131,13 +131,13 @@ impl<'a> Following<'a> {
     /// lost, or if the disk fails.
     pub(crate) fn truncate_diverging(self, diverging: EpochEnd) -> Result<(), FollowError> {
         let known = |epoch| self.replica.log.local().end_offset_for_leader_epoch(epoch);
-        match cut_offset(diverging, known) {
-            Some(offset) => {
-                self.check_cut(offset)?;
-                Ok(self.replica.log.local().truncate_to(offset)?)
-            }
-            None => Ok(()),
-        }
+        cut_offset(diverging, known).map_or(Ok(()), |offset| self.truncate_to(offset))
+    }
+
+    /// [`Self::truncate_diverging`] for a known offset.
+    pub(crate) fn truncate_to(self, offset: i64) -> Result<(), FollowError> {
+        self.check_cut(offset)?;
+        Ok(self.replica.log.local().truncate_to(offset)?)
     }
 
     /// Empties the log and restarts it at the leader's log start offset, because the leader no

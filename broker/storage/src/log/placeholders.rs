@@ -13,11 +13,7 @@ use crate::segment::damage::Extent;
 
 /// With the leader epoch that the lost records were written in.
 pub(crate) fn placeholder(lost: OffsetRange, epochs: &LeaderEpochs) -> Result<Bytes, BatchError> {
-    in_epoch(lost, epoch_of_lost(lost.first, epochs))
-}
-
-fn in_epoch(lost: OffsetRange, partition_leader_epoch: i32) -> Result<Bytes, BatchError> {
-    build(lost, BatchOptions { partition_leader_epoch, ..BatchOptions::default() })
+    empty_batch(lost, epochs, BatchOptions::default())
 }
 
 pub(crate) fn empty_batch(
@@ -26,11 +22,8 @@ pub(crate) fn empty_batch(
     options: BatchOptions,
 ) -> Result<Bytes, BatchError> {
     let partition_leader_epoch = epoch_of_lost(offsets.first, epochs);
-    build(offsets, BatchOptions { partition_leader_epoch, ..options })
-}
-
-fn build(offsets: OffsetRange, options: BatchOptions) -> Result<Bytes, BatchError> {
-    let mut builder = BatchBuilder::new(BatchOptions { base_offset: offsets.first, ..options });
+    let options = BatchOptions { base_offset: offsets.first, partition_leader_epoch, ..options };
+    let mut builder = BatchBuilder::new(options);
     builder.set_last_offset(offsets.next - 1)?;
     builder.build()
 }
@@ -50,21 +43,14 @@ pub(crate) fn is_placeholder(header: &BatchHeader) -> bool {
 }
 
 impl Log {
-    /// A leader's batches, fitted to this log if they begin with a placeholder in which it ends. It
-    /// then has some of the records that the leader has lost, and keeps them.
-    pub fn fit_placeholder(&self, records: Bytes) -> Bytes {
-        let fitted = || {
-            let header = BatchHeader::parse(&records).ok().filter(is_placeholder)?;
-            let rest = OffsetRange { first: self.log_end_offset(), next: header.next_offset() };
-            if !(header.base_offset + 1..rest.next).contains(&rest.first) {
-                return None;
-            }
-            batches(records.clone()).next()?.ok()?.validate().ok()?;
-            let own_epoch = self.leader_epoch_for_offset(rest.first - 1).unwrap_or(-1);
-            let batch = in_epoch(rest, own_epoch.max(header.partition_leader_epoch)).ok()?;
-            Some([&batch[..], records.get(header.size_bytes()..)?].concat().into())
-        };
-        fitted().unwrap_or(records)
+    /// If a leader's batches begin with a placeholder in which this log's records end, the first
+    /// offset of that placeholder. This log then has some of the records that the leader has lost.
+    pub fn start_of_leaders_gap(&self, records: &Bytes) -> Option<i64> {
+        let header = BatchHeader::parse(records).ok().filter(is_placeholder)?;
+        let first = header.base_offset.max(self.local_start_offset());
+        let ends_inside = (first + 1..header.next_offset()).contains(&self.log_end_offset());
+        let batch = batches(records.clone()).next()?.ok()?;
+        (ends_inside && batch.validate().is_ok()).then_some(first)
     }
 }
 

@@ -93,13 +93,11 @@ async fn the_others_follow_a_damaged_replica_that_an_operator_has_elected() {
     bring_back(&mut brokers, &order).await;
     until_warned(&brokers, short, "no replica that is known to have all records").await;
     elect(&brokers).await;
-    assert_eq!(records_once_in_sync(&brokers, order).await, [left, 70, left]);
-    produce(&brokers, 1).await;
+    assert_eq!(records_once_in_sync(&brokers, order).await, [left; 3]);
     // The replicas also agree under another leader.
     brokers.stop_broker(damaged).await.unwrap();
     produce(&brokers, 1).await;
     brokers.start_broker(damaged).await.unwrap();
-    let counts = records_once_in_sync(&brokers, [damaged, short, long]).await;
-    assert_eq!(counts, [left + 2, left + 2, 72]);
+    assert_eq!(records_once_in_sync(&brokers, [damaged, short, long]).await, [left + 1; 3]);
     brokers.stop().await;
 }
