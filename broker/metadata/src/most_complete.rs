@@ -9,13 +9,14 @@
 //!    does not outweigh a member that has other records there.
 //! 2. If all members have known losses, a replica wins that has everything that they should have,
 //!    unless another replica has a later epoch among those records. A damaged member leads only if
-//!    no other replica has any of what it lost.
+//!    no other replica has any of what it lost. Another damaged log counts up to its first loss.
 //! 3. If a log is newer than the tree, the members mean nothing and the most complete log wins. If
 //!    that has losses and only one batch of its last epoch, the epoch may be damaged too. It then
 //!    leads only if no other replica has any of what it lost.
 //! 4. The election waits for replicas that have not reported, the longer the less the winner can be
 //!    trusted; in cases 2 and 3 without a limit.
-//! 5. If no replica wins, an unclean election takes the damaged member, or else the longest log.
+//! 5. If no replica wins, an unclean election takes the damaged member, or else the longest log. Of
+//!    equally long damaged logs, it takes the one whose first loss is latest.
 
 use std::cmp::Reverse;
 
@@ -116,7 +117,9 @@ fn compare(
     };
     let Some((leader, log)) = winner else {
         let counts = |id: BrokerId| !is_tree_old && is_member(id);
-        let last_resort = (best(reports, |entry| counts(entry.0)).or_else(|| longest(reports)))
+        let mut reports = reports.to_vec();
+        reports.sort_by_key(|(_, log)| Reverse(log.lost_from));
+        let last_resort = (best(&reports, |entry| counts(entry.0)).or_else(|| longest(&reports)))
             .filter(|_| !awaited.iter().any(|id| counts(*id) && is_live(*id)))
             .map(|entry| entry.0);
         return LogComparison { awaited, sessions, last_resort, ..LogComparison::default() };

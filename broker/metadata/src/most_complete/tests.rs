@@ -84,6 +84,15 @@ fn a_damaged_member_leads_only_if_nobody_has_what_it_lost() {
 }
 
 #[test]
+fn an_unclean_election_takes_the_damaged_member_that_is_intact_for_longer() {
+    let (early, late) = (damaged(log(1, 100, Closed), 10), damaged(log(2, 100, Closed), 90));
+    for [first, second] in [[early, late], [late, early]] {
+        let outcome = compared(&[1, 2], &[first, second, log(3, 95, Closed)]);
+        assert_eq!((outcome.winners, outcome.last_resort), (ids(&[]), Some(BrokerId(2))));
+    }
+}
+
+#[test]
 fn a_long_log_does_not_replace_a_damaged_member_if_a_later_epoch_contradicts_it() {
     let (long, member) = (log(1, 134, Closed), damaged(log(3, 89, Closed), 0));
     let with = |end| compared(&[3], &[long, in_epoch_two(log(2, end, Closed), 28), member]);
