@@ -1,6 +1,7 @@
 //! One cluster mirrors another.
 
 mod copying;
+mod gaps;
 mod guards;
 mod opening;
 mod ownership;

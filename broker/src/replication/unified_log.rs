@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
+use bytes::Bytes;
 use ottla_bucket::names::PartitionKey;
 use ottla_common::clock::wall_time_ms;
 use ottla_common::cluster_tree::{InterruptedTransaction, RemoteLog};
@@ -207,6 +208,11 @@ impl UnifiedLog {
     /// `None` for an epoch after the latest one.
     pub(crate) fn end_of_epoch(&self, leader_epoch: i32) -> Option<EpochEnd> {
         self.local().end_offset_for_leader_epoch(leader_epoch)
+    }
+
+    /// [`Log::start_of_leaders_gap`], also for the batches of a mirror's source.
+    pub(crate) fn start_of_leaders_gap(&self, records: &Bytes) -> Option<i64> {
+        self.local().start_of_leaders_gap(records)
     }
 
     /// How far all replicas are compacted, as far as this one knows.

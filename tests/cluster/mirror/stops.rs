@@ -14,11 +14,11 @@ use super::pair::{
     LIMITS, LINK, Side, TOPIC, pair, partition, pause, promote, resume, retry, send, until,
 };
 
-fn recopy(from_start: bool) -> MirrorRequest {
+pub(super) fn recopy(from_start: bool) -> MirrorRequest {
     MirrorRequest::Recopy { name: LINK.to_owned(), topics: vec![TOPIC.to_owned()], from_start }
 }
 
-async fn stop_reason(mirror: &Side) -> StopReason {
+pub(super) async fn stop_reason(mirror: &Side) -> StopReason {
     mirror.topic_status(TOPIC, |topic| !topic.stopped.is_empty()).await.stopped[0].reason
 }
 

@@ -76,7 +76,7 @@ pub(super) fn take_data(recipient: &Recipient, data: PartitionData) -> Result<()
         _ => Bytes::new(),
     };
     // Kept, those records could include a transaction whose marker only the placeholder gets.
-    if let Some(offset) = partition.log().local().start_of_leaders_gap(&records) {
+    if let Some(offset) = partition.log().start_of_leaders_gap(&records) {
         tasks::block_in_place(|| partition.following(leader_epoch)?.truncate_to(offset))?;
     }
     let named = continuation(&data.unknown_tagged_fields);

@@ -168,6 +168,10 @@ impl Partition {
         {
             return end.map(Some);
         }
-        Ok(self.log().end_of_epoch(leader_epoch))
+        // A reader may have got a placeholder of this epoch in which the next one began.
+        Ok(self.log().end_of_epoch(leader_epoch).map(|end| {
+            let extended = self.log().local().placeholder_ends_after(end.end_offset).max();
+            EpochEnd { end_offset: extended.unwrap_or(end.end_offset), ..end }
+        }))
     }
 }

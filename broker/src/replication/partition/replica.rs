@@ -7,7 +7,6 @@ use std::sync::atomic::{AtomicBool, AtomicI32, AtomicUsize, Ordering};
 use arc_swap::ArcSwap;
 use ottla_bucket::rules;
 use ottla_common::cluster_tree::RemoteLog;
-use ottla_storage::formats::checkpoints::OffsetRange;
 use ottla_storage::formats::leader_epochs::EpochEnd;
 use ottla_storage::trusted_clock::TrustedClock;
 use parking_lot::Mutex;
@@ -227,10 +226,9 @@ impl Replica {
         let (log, epoch) = (self.log.local(), end.epoch);
         // The placeholder of lost records has one epoch, although others may have begun in them.
         let ends_with_placeholder = |own: EpochEnd| {
-            let spans = |lost: &OffsetRange| lost.first < own.end_offset && lost.next == end.offset;
             own.epoch == epoch
                 && own.end_offset < end.offset
-                && log.damage().missing_offsets().iter().any(spans)
+                && log.placeholder_ends_after(own.end_offset).any(|offset| offset == end.offset)
         };
         let end_of = |epoch| {
             let own = log.end_offset_for_leader_epoch(epoch)?;

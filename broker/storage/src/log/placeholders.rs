@@ -52,6 +52,15 @@ impl Log {
         let batch = batches(records.clone()).next()?.ok()?;
         (ends_inside && batch.validate().is_ok()).then_some(first)
     }
+
+    /// Where a copy can end that has this log's placeholder for both `offset` and the one before.
+    /// That is the placeholder's end, or its earlier one if markers have taken its last offsets.
+    pub fn placeholder_ends_after(&self, offset: i64) -> impl Iterator<Item = i64> {
+        let (now, earlier) =
+            (self.damage().missing_offsets(), self.damage().unresolved().lost_offsets());
+        let gaps = now.into_iter().chain(earlier);
+        gaps.filter(move |gap| gap.first < offset && offset < gap.next).map(|gap| gap.next)
+    }
 }
 
 pub(crate) fn find_placeholder(

@@ -148,6 +148,16 @@ fn the_transaction_index_says_how_a_transaction_ended() {
 }
 
 #[test]
+fn the_end_of_a_placeholder_stays_known_when_a_marker_takes_its_place() {
+    let site = Site::new(&[(1, None), (1, None), (1, None), (1, Some(false))], true);
+    (1..4).for_each(|offset| site.flip(offset));
+    let (_manager, log) = site.open();
+    resolve(&log);
+    let ends = |offset| log.placeholder_ends_after(offset).collect::<Vec<_>>();
+    assert_eq!([1, 2, 3, 4].map(ends), [vec![], vec![3, 4], vec![4], vec![]]);
+}
+
+#[test]
 fn without_evidence_consumers_wait_for_a_decision_through_restarts() {
     for commit in [true, false] {
         let site = Site::new(&three_transactions(commit), true);

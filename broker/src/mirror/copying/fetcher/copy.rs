@@ -238,6 +238,9 @@ impl PartitionCopy {
             Some(Records::Bytes(bytes)) => bytes,
             _ => Bytes::new(),
         };
+        if let Some(first) = partition.log().start_of_leaders_gap(&records) {
+            return Err(self.contradicted(offset, Cut::From(first)));
+        }
         let invalid = |cause: String| {
             if self.failures + 1 < INVALID_ATTEMPTS {
                 return CopyFailure::Local(cause);
