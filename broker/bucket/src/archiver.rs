@@ -255,7 +255,11 @@ impl Archiver {
         } else if !is_rewrite {
             next.is_tiered = is_tiered;
             has_more = self.repair(log, &state, &mut next, round).await?;
-            if let Some(until) = self.due_until(log, &state, next.end_offset, &round) {
+            let until = self.due_until(log, &state, next.end_offset, &round);
+            if next.leader_epoch < state.unclean_epoch {
+                // A manifest comes first, or a late one of the deposed leader would hide uploads.
+                has_more |= until.is_some();
+            } else if let Some(until) = until {
                 if next.extents.is_empty() {
                     (next.cleaned_offset, next.rewritten_at_ms) = (state.cleaned, round.wall_ms);
                 } else if next.end_offset < next.cleaned_offset {

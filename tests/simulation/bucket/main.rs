@@ -47,6 +47,13 @@ fn deleted_records_do_not_outrank_an_unclean_leader() {
     assert_eq!(run(1233, None, &mut Vec::new()), Ok(()), "seed 1233");
 }
 
+/// With this seed, a deposed leader writes manifests after an unclean election, and its successor
+/// is deposed after its first uploads.
+#[test]
+fn a_late_manifest_does_not_outrank_the_uploads_of_an_unclean_leader() {
+    assert_eq!(run(679_494_795, None, &mut Vec::new()), Ok(()), "seed 679494795");
+}
+
 #[test]
 fn the_simulator_finds_each_seeded_mistake() {
     for mistake in Mistake::ALL {
