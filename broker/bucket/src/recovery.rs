@@ -173,7 +173,8 @@ impl Search<'_> {
             // No writer of an earlier epoch can have had what follows the last record.
             epoch_min = epoch_min.max(found.manifest.epoch_at(end).unwrap_or(-1));
             copies.keep_from(epoch_min, generation_min.max(epoch_min));
-            if let Some(copy) = copies.find(end, &|copy| copy.continues(&found.manifest)).await? {
+            let continues = |copy: &copies::PieceCopy| copy.continues(&found.manifest);
+            if let Some(copy) = copies.find(end, end < due_end, &continues).await? {
                 found.manifest.push(&copy.object, copy.position, &copy.piece, copy.written_at_ms);
             } else if let Some(next) = copies.next_start(end)
                 && (next < due_end || has_only_pieces)
@@ -232,7 +233,7 @@ impl Search<'_> {
                     copy.replaces(&found.manifest, &rest)
                         && !copy.may_have_other_outcomes(&rest, unclean_epoch)
                 };
-                let copy = match copies.find(base_offset, &fits).await? {
+                let copy = match copies.find(base_offset, true, &fits).await? {
                     None => own.find(base_offset, &fits).await?,
                     copy => copy,
                 };

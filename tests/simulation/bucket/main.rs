@@ -54,6 +54,12 @@ fn a_late_manifest_does_not_outrank_the_uploads_of_an_unclean_leader() {
     assert_eq!(run(679_494_795, None, &mut Vec::new()), Ok(()), "seed 679494795");
 }
 
+/// With this seed, many small objects begin between a missing extent and the one that has a copy.
+#[test]
+fn all_loose_objects_are_searched_before_a_record_counts_as_lost() {
+    assert_eq!(run(1363, None, &mut Vec::new()), Ok(()), "seed 1363");
+}
+
 #[test]
 fn the_simulator_finds_each_seeded_mistake() {
     for mistake in Mistake::ALL {

@@ -17,7 +17,8 @@ use crate::names::Rank;
 use crate::store::Listed;
 use crate::tails::Tail;
 
-/// A name tells where an object begins, not where it ends. So many before an offset are looked at.
+/// A name tells where an object begins, not where it ends. So many before an offset are looked at,
+/// unless the bucket is known to have had it.
 const CANDIDATES_MAX: usize = 8;
 /// Holds the index of most objects.
 const FIRST_BYTES: u64 = 8 << 10;
@@ -142,10 +143,11 @@ impl<'a> Copies<'a> {
         all.filter(|start| *start > offset).min()
     }
 
-    /// A copy that has `offset`.
+    /// A copy that has `offset`. `is_due`: the record counts as lost without one.
     pub(super) async fn find(
         &mut self,
         offset: i64,
+        is_due: bool,
         fits: &(dyn Fn(&PieceCopy) -> bool + Sync),
     ) -> Result<Option<PieceCopy>, BucketError> {
         for candidates in 0.. {
@@ -155,7 +157,7 @@ impl<'a> Copies<'a> {
                 return Ok(Some(copy.clone()));
             }
             let begun = self.unread.partition_point(|loose| loose.base_offset <= offset);
-            if begun == 0 || candidates == CANDIDATES_MAX {
+            if begun == 0 || (candidates == CANDIDATES_MAX && !is_due) {
                 break;
             }
             let loose = self.unread.remove(begun - 1);
@@ -228,7 +230,7 @@ impl<'a> Overlaps<'a> {
         fits: &(dyn Fn(&PieceCopy) -> bool + Sync),
     ) -> Result<Option<PieceCopy>, BucketError> {
         let base = |copy: &PieceCopy| self.bases.get(&copy.object)?.get(&copy.position).copied();
-        self.copies.find(offset, &|copy| base(copy) > Some(offset) && fits(copy)).await
+        self.copies.find(offset, true, &|copy| base(copy) > Some(offset) && fits(copy)).await
     }
 }
 
