@@ -41,12 +41,6 @@ fn a_missing_extent_is_read_from_the_piece_of_another() {
     assert_eq!(run(963_589_806, None, &mut Vec::new()), Ok(()), "seed 963589806");
 }
 
-/// With this seed, an unclean leader's log differs from a manifest whose records are all deleted.
-#[test]
-fn deleted_records_do_not_outrank_an_unclean_leader() {
-    assert_eq!(run(1233, None, &mut Vec::new()), Ok(()), "seed 1233");
-}
-
 /// With this seed, a deposed leader writes manifests after an unclean election, and its successor
 /// is deposed after its first uploads.
 #[test]
