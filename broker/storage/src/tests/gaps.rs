@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use ottla_common::platform::is_portable;
 use ottla_common::types::{BrokerId, Uuid};
 
 use super::damage::missing;
@@ -256,16 +257,18 @@ fn only_an_epoch_that_the_last_batch_alone_has_is_unconfirmed() {
     };
     let lone = EpochEntry { leader_epoch: 7, start_offset: 40 };
     assert_eq!(unconfirmed(false, 1, false), Some(lone));
-    for (is_clean, batches, has_note) in
-        [(false, 0, false), (false, 2, false), (true, 1, false), (false, 1, true)]
-    {
-        assert_eq!(unconfirmed(is_clean, batches, has_note), None);
+    for (is_clean, batches) in [(false, 0), (false, 2), (true, 1)] {
+        assert_eq!(unconfirmed(is_clean, batches, false), None);
     }
+    // Without a boot ID, each crash may have been a power cut, after which the note does not count.
+    assert_eq!(unconfirmed(false, 1, true), is_portable().then_some(lone));
 }
 
 #[test]
-#[cfg(target_os = "linux")]
 fn the_note_corrects_any_epoch_in_the_first_batch_of_an_epoch() {
+    if is_portable() {
+        return eprintln!("skipped: the note needs a boot ID");
+    }
     for (batches, doubts) in [(1, vec![(40, 40)]), (2, Vec::new())] {
         for flipped in [2, 3, 5, 15] {
             let site = in_a_new_epoch(false, batches);

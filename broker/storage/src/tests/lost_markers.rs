@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_common::cluster_tree::TransactionOutcome;
+use ottla_common::platform::is_portable;
 use ottla_common::types::{BrokerId, Uuid};
 
 use super::compaction::{end_transaction, producer, put};
@@ -271,6 +272,13 @@ fn random_losses_give_no_record_the_wrong_outcome() {
         resolve(&log);
         site.check(&log, &case);
         decisions += site.decide(&log);
+        let end = log.log_end_offset();
+        if end <= steps.len() as i64 {
+            // Without a boot ID, a damaged marker's own zeros may pass for those of a power cut.
+            assert!(is_portable() && missing(&log).contains(&(end, end)), "{case}");
+            site.check(&log, &case);
+            continue;
+        }
         let left = log.damage().unresolved().get();
         assert_eq!(site.check(&log, &case), log.log_end_offset(), "{case}: {left:?}");
         drop((manager, log));
