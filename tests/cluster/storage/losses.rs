@@ -103,7 +103,9 @@ async fn all_replicas_follow_the_decision_about_a_marker_that_all_have_lost() {
     let mut waiting = Vec::new();
     let is_listed = async || {
         let listed = lost_records::list(admin.cluster()).await.unwrap();
-        waiting = listed.into_iter().flat_map(|it| it.losses.transactions).collect();
+        // A follower may list the transaction first. Once the marker is back, no loss is added.
+        let listed = listed.into_iter().filter(|it| !it.losses.records.is_empty());
+        waiting = listed.flat_map(|it| it.losses.transactions).collect();
         !waiting.is_empty()
     };
     Polling::every_ms(20, TIMEOUT).until_true("the transaction is listed", is_listed).await;
