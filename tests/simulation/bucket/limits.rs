@@ -99,6 +99,19 @@ async fn a_missing_page_costs_no_record() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_search_for_a_lost_record_looks_at_many_expired_objects_at_once() {
+    let (world, mut writer) = with_limits(Limits::default());
+    let mut manifest = upload(&mut writer, 200, 0).await;
+    manifest.advance_start(199);
+    writer.write(&mut manifest).await.unwrap();
+    world.plain.delete(&manifest.extents[0].object).await.unwrap();
+    let lost = assemble(&world.bucket, OTHER, &[], None).await.unwrap().lost;
+    assert_eq!((lost.len(), lost.first()), (1, Some(&(199..200))));
+    let at_once = world.faults.lock().limits.in_flight_max;
+    assert!(at_once >= 16, "only {at_once} requests at once");
+}
+
+#[tokio::test(start_paused = true)]
 async fn two_uploads_of_a_compacted_log_are_not_mixed() {
     let (world, mut writer) = with_limits(Limits::default());
     let older = upload(&mut writer, 10, 0).await;

@@ -36,6 +36,9 @@ pub(crate) struct Limits {
     pub page_objects: Option<usize>,
     /// The requests that were throttled, or have starved on the line.
     pub setbacks: usize,
+    /// The requests that are on their way, and the most that have been.
+    pub in_flight: usize,
+    pub in_flight_max: usize,
     pub store_free_at: Option<Instant>,
     pub line_free_at: Option<Instant>,
 }
@@ -48,6 +51,16 @@ impl Limits {
             page_objects: random.bool().then(|| random.usize(3..20)),
             ..Self::default()
         }
+    }
+
+    fn begin(&mut self) {
+        self.in_flight += 1;
+        self.in_flight_max = self.in_flight_max.max(self.in_flight);
+    }
+
+    fn end(&mut self) {
+        // A test may have replaced the limits meanwhile.
+        self.in_flight = self.in_flight.saturating_sub(1);
     }
 
     /// When a request ends, and whether it succeeds.
@@ -112,7 +125,9 @@ impl MemoryStore {
             (random.u64(..if stalls { 9000 } else { 60 }), fate)
         };
         let held_for = faults.lock().held_for();
+        faults.lock().limits.begin();
         tokio::time::sleep(Duration::from_millis(delay_ms) + held_for).await;
+        faults.lock().limits.end();
         Ok(fate)
     }
 

@@ -7,18 +7,19 @@ use std::collections::{HashMap, HashSet};
 use bytes::Bytes;
 use ottla_protocol::record_batch::{batches, last_gap_end};
 
-use crate::bucket::Bucket;
+use crate::bucket::{Bucket, try_each};
 use crate::error::BucketError;
 use crate::format;
 use crate::format::manifest::{Extent, Manifest, epoch_at};
 use crate::format::piece::{Chunk, PieceBuilder, PieceIndex, PieceSummary};
 use crate::format::tail::TailEntry;
+use crate::limits::REQUESTS_AT_ONCE;
 use crate::names::Rank;
-use crate::store::Listed;
+use crate::store::{Call, Listed};
 use crate::tails::Tail;
 
-/// A name tells where an object begins, not where it ends. So many before an offset are looked at,
-/// unless the bucket is known to have had it.
+/// A name tells where an object begins, not where it ends. So many objects before an offset are
+/// looked at one by one. The others are looked at only for a record that the bucket should have.
 const CANDIDATES_MAX: usize = 8;
 /// Holds the index of most objects.
 const FIRST_BYTES: u64 = 8 << 10;
@@ -143,11 +144,11 @@ impl<'a> Copies<'a> {
         all.filter(|start| *start > offset).min()
     }
 
-    /// A copy that has `offset`. `is_due`: the record counts as lost without one.
+    /// A copy that has `offset`. `is_expected`: the record counts as lost without one.
     pub(super) async fn find(
         &mut self,
         offset: i64,
-        is_due: bool,
+        is_expected: bool,
         fits: &(dyn Fn(&PieceCopy) -> bool + Sync),
     ) -> Result<Option<PieceCopy>, BucketError> {
         for candidates in 0.. {
@@ -157,30 +158,26 @@ impl<'a> Copies<'a> {
                 return Ok(Some(copy.clone()));
             }
             let begun = self.unread.partition_point(|loose| loose.base_offset <= offset);
-            if begun == 0 || (candidates == CANDIDATES_MAX && !is_due) {
+            if begun == 0 || (candidates == CANDIDATES_MAX && !is_expected) {
                 break;
             }
-            let loose = self.unread.remove(begun - 1);
-            match self.read(loose, offset).await {
-                Err(error) if error.is_loss() => {}
-                read => read?,
+            let count = if candidates < CANDIDATES_MAX { 1 } else { REQUESTS_AT_ONCE };
+            let next = self.unread.drain(begun.saturating_sub(count)..begun).rev();
+            let probes = next.map(|loose| probe(self.bucket, loose, offset)).collect();
+            for loose in try_each(probes).await?.into_iter().flatten() {
+                match self.read(loose).await {
+                    Err(error) if error.is_loss() => {}
+                    read => read?,
+                }
             }
         }
         Ok(None)
     }
 
-    /// Learns the pieces of an object, unless it ends before `offset`. That takes all its batches,
-    /// since only they have the leader epochs and the producers.
-    async fn read(&mut self, loose: Loose<'_>, offset: i64) -> Result<(), BucketError> {
+    /// Learns the pieces of an object. That takes all its batches, since only they have the leader
+    /// epochs and the producers.
+    async fn read(&mut self, loose: Loose<'_>) -> Result<(), BucketError> {
         let Listed { key, bytes } = loose.object;
-        let first = self.bucket.get(key, Some(0..(*bytes).clamp(1, FIRST_BYTES))).await?;
-        if let Ok((PieceIndex { blocks, .. }, index_bytes)) = format::unwrap_first(key, &first)
-            && let Some(last) = blocks.last()
-            && last.end_offset <= offset
-            && index_bytes as u64 + last.position + last.bytes == *bytes
-        {
-            return Ok(());
-        }
         let mut rest = self.bucket.get(key, Some(0..*bytes)).await?;
         let mut base_offset = Some(loose.base_offset);
         while !rest.is_empty() {
@@ -232,6 +229,25 @@ impl<'a> Overlaps<'a> {
         let base = |copy: &PieceCopy| self.bases.get(&copy.object)?.get(&copy.position).copied();
         self.copies.find(offset, true, &|copy| base(copy) > Some(offset) && fits(copy)).await
     }
+}
+
+/// Returns the object, unless it is lost or its first bytes show that it ends before `offset`.
+fn probe<'a>(bucket: &'a Bucket, loose: Loose<'a>, offset: i64) -> Call<'a, Option<Loose<'a>>> {
+    Box::pin(async move {
+        let Listed { key, bytes } = loose.object;
+        let first = match bucket.get(key, Some(0..(*bytes).clamp(1, FIRST_BYTES))).await {
+            Err(error) if error.is_loss() => return Ok(None),
+            first => first?,
+        };
+        if let Ok((PieceIndex { blocks, .. }, index_bytes)) = format::unwrap_first(key, &first)
+            && let Some(last) = blocks.last()
+            && last.end_offset <= offset
+            && index_bytes as u64 + last.position + last.bytes == *bytes
+        {
+            return Ok(None);
+        }
+        Ok(Some(loose))
+    })
 }
 
 /// The wanted objects that have records.
