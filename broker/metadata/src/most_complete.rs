@@ -15,9 +15,8 @@
 //!    leads only if no other replica has any of what it lost.
 //! 4. The election waits for replicas that have not reported, the longer the less the winner can be
 //!    trusted; in cases 2 and 3 without a limit.
-//! 5. If no replica wins, an unclean election takes the damaged member, or else the longest log.
-//!
-//! Of equally long damaged logs, the one whose first loss is latest counts as the most complete.
+//! 5. If no replica wins, an unclean election takes the damaged member, or else the longest log. Of
+//!    equally long damaged logs, it takes the one whose first loss is latest.
 
 use std::cmp::Reverse;
 
@@ -118,7 +117,9 @@ fn compare(
     };
     let Some((leader, log)) = winner else {
         let counts = |id: BrokerId| !is_tree_old && is_member(id);
-        let last_resort = (best(reports, |entry| counts(entry.0)).or_else(|| longest(reports)))
+        let mut reports = reports.to_vec();
+        reports.sort_by_key(|(_, log)| Reverse(log.lost_from));
+        let last_resort = (best(&reports, |entry| counts(entry.0)).or_else(|| longest(&reports)))
             .filter(|_| !awaited.iter().any(|id| counts(*id) && is_live(*id)))
             .map(|entry| entry.0);
         return LogComparison { awaited, sessions, last_resort, ..LogComparison::default() };
@@ -144,11 +145,11 @@ fn longest(reports: &[Entry]) -> Option<Entry> {
     best(reports, |(_, log)| !whole().any(|(_, other)| disputes(other, log)))
 }
 
-/// The most complete log that satisfies `condition`; of equally long ones, that which is intact for
-/// longest, and then the first.
+/// The most complete log that satisfies `condition`; of equal ones, an undamaged one, and then the
+/// first.
 fn best(reports: &[Entry], condition: impl Fn(&Entry) -> bool) -> Option<Entry> {
     let candidates = reports.iter().copied().filter(|entry| condition(entry));
-    candidates.min_by_key(|(_, log)| Reverse((log.end, log.lost_from.unwrap_or(i64::MAX))))
+    candidates.min_by_key(|(_, log)| (Reverse(log.end), log.lost_from.is_some()))
 }
 
 /// Whether `longer` has all records of `shorter`, and more. A later epoch that begins within

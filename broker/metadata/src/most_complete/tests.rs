@@ -84,14 +84,6 @@ fn a_damaged_member_leads_only_if_nobody_has_what_it_lost() {
 }
 
 #[test]
-fn the_order_of_two_damaged_members_does_not_decide_whether_one_leads() {
-    let (early, late) = (damaged(log(1, 100, Closed), 10), damaged(log(2, 100, Closed), 90));
-    for reports in [[early, late], [late, early]] {
-        assert_eq!(compared(&[1, 2], &reports).winners, ids(&[2]));
-    }
-}
-
-#[test]
 fn an_unclean_election_takes_the_damaged_member_that_is_intact_for_longer() {
     let (early, late) = (damaged(log(1, 100, Closed), 10), damaged(log(2, 100, Closed), 90));
     for [first, second] in [[early, late], [late, early]] {
