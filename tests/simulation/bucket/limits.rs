@@ -112,6 +112,30 @@ async fn the_search_for_a_lost_record_looks_at_many_expired_objects_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_long_search_takes_the_nearest_copy_for_each_offset() {
+    let (world, mut writer) = with_limits(Limits::default());
+    let mut log = Replica::default();
+    (0..30).for_each(|_| log.append(0, Kind::Plain));
+    let mut upload = async |from, to| {
+        let (mut manifest, mut piece) = (Manifest::empty(OTHER, from), PieceBuilder::new(from));
+        piece.add(log.read(from, to), to).unwrap();
+        writer.append(&mut manifest, piece, 0).await.unwrap();
+        manifest
+    };
+    for from in 2..14 {
+        upload(from, from + 1).await;
+    }
+    upload(0, 30).await;
+    let nearest = [upload(1, 20).await, upload(20, 30).await];
+    let mut manifest = upload(15, 30).await;
+    writer.write(&mut manifest).await.unwrap();
+    world.plain.delete(&manifest.extents[0].object).await.unwrap();
+    let found = assemble(&world.plain, OTHER, &[], None).await.unwrap().manifest;
+    let objects = Vec::from_iter(found.objects());
+    assert_eq!(objects, Vec::from_iter(nearest.iter().flat_map(Manifest::objects)));
+}
+
+#[tokio::test(start_paused = true)]
 async fn two_uploads_of_a_compacted_log_are_not_mixed() {
     let (world, mut writer) = with_limits(Limits::default());
     let older = upload(&mut writer, 10, 0).await;

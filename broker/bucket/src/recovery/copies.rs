@@ -151,24 +151,30 @@ impl<'a> Copies<'a> {
         is_expected: bool,
         fits: &(dyn Fn(&PieceCopy) -> bool + Sync),
     ) -> Result<Option<PieceCopy>, BucketError> {
+        // Taken from `unread`, and sorted like it.
+        let mut probed = Vec::new();
         for candidates in 0.. {
             self.known.retain(|copy| copy.piece.end_offset > offset);
+            let begun = self.unread.partition_point(|loose| loose.base_offset <= offset);
             let mut known = self.known.iter();
             if let Some(copy) = known.find(|copy| copy.piece.base_offset <= offset && fits(copy)) {
+                // Once read, they would take the place of nearer copies at later offsets.
+                self.unread.splice(begun..begun, probed);
                 return Ok(Some(copy.clone()));
             }
-            let begun = self.unread.partition_point(|loose| loose.base_offset <= offset);
-            if begun == 0 || (candidates == CANDIDATES_MAX && !is_expected) {
-                break;
-            }
-            let count = if candidates < CANDIDATES_MAX { 1 } else { REQUESTS_AT_ONCE };
-            let next = self.unread.drain(begun.saturating_sub(count)..begun).rev();
-            let probes = next.map(|loose| probe(self.bucket, loose, offset)).collect();
-            for loose in try_each(probes).await?.into_iter().flatten() {
-                match self.read(loose).await {
-                    Err(error) if error.is_loss() => {}
-                    read => read?,
+            if probed.is_empty() {
+                if begun == 0 || (candidates == CANDIDATES_MAX && !is_expected) {
+                    break;
                 }
+                let count = if candidates < CANDIDATES_MAX { 1 } else { REQUESTS_AT_ONCE };
+                let next = self.unread.drain(begun.saturating_sub(count)..begun);
+                let probes = next.map(|loose| probe(self.bucket, loose, offset)).collect();
+                probed.extend(try_each(probes).await?.into_iter().flatten());
+            }
+            let Some(loose) = probed.pop() else { continue };
+            match self.read(loose).await {
+                Err(error) if error.is_loss() => {}
+                read => read?,
             }
         }
         Ok(None)
