@@ -45,7 +45,7 @@ def it_builds_once_whatever_the_docs_say() -> None:
 def it_is_small_and_labelled() -> None:
     [image] = json.loads(docker("image", "inspect", IMAGE))
     base = int(docker("image", "inspect", "--format", "{{.Size}}", f"{IMAGE}-base"))
-    print(f"size: {image['Size'] / 1e6:.0f} MB, of which the base has {base / 1e6:.0f} MB", flush=True)
+    print(f"size: {image['Size'] / 1e6:.1f} MB, of which the base has {base / 1e6:.0f} MB", flush=True)
     assert image["Size"] <= SIZE_MAX
     version = tomllib.loads((TOP / "Cargo.toml").read_text())["workspace"]["package"]["version"]
     assert image["Config"]["Labels"]["org.opencontainers.image.version"] == version
